@@ -15,6 +15,7 @@ import aiohttp
 
 from tests import controlplane
 from tests.controlplane import ControlPlane
+from unmoor.kube.connection import Pool
 from unmoor.model.base import JSON
 
 AT_ONCE: Final = 12
@@ -42,7 +43,7 @@ class Rest:
         self._session = aiohttp.ClientSession(
             self._url,
             headers={"Authorization": f"Bearer {controlplane.ADMIN_TOKEN}"},
-            connector=aiohttp.TCPConnector(ssl=self._trust, limit=0),
+            connector=Pool(limit=0, tls=self._trust),
             read_bufsize=LINE_LIMIT_BYTES,
             timeout=aiohttp.ClientTimeout(total=None),
         )

@@ -139,7 +139,6 @@ class KubeApi:
         if self._session is not None:
             await self._session.close()
             self._session = None
-            await asyncio.sleep(0)  # sockets that were hung up close in the loop's next turn
 
     # ----------------------------------------------------------------------------------- reading
 

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 import aiohttp
 
@@ -26,7 +28,8 @@ BEGINNING_BYTES = 2**20
 """What is read of an answer that should be short."""
 KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES = 30, 10, 3
 """A watch may be silent for minutes; the kernel notices within one when the other side is gone."""
-
+CLOSING_TURNS_MAX = 100
+"""So many turns of the loop a pool waits for its sockets; one that was shut down needs a few."""
 
 UNTIMED = aiohttp.ClientTimeout(total=None)
 """No limits of aiohttp's own: where one of them is over in the moment in which a task is cancelled,
@@ -43,6 +46,31 @@ class Pool(aiohttp.TCPConnector):
     Some proxies say good-bye to an idle connection (``408``), and broken ones answer twice. Whoever
     used that connection would take it for the answer to the next request.
     """
+
+    def __init__(self, *, limit: int, tls: ssl.SSLContext | bool = True) -> None:
+        """Keep ``limit`` connections at most. ``tls``: for requests that bring no context."""
+        super().__init__(limit=limit, ssl=tls, socket_factory=self._new_socket)
+        self._sockets: WeakSet[socket.socket] = WeakSet()
+
+    async def close(self, *, abort_ssl: bool = False) -> None:
+        """Close every socket that the pool has made.
+
+        aiohttp forgets the connection of a cancelled request while TLS still waits for the peer's
+        ``close_notify``. If the loop ended before that came, the socket would stay open.
+        """
+        await super().close(abort_ssl=abort_ssl)
+        for plug in self._sockets:
+            with suppress(OSError):
+                plug.shutdown(socket.SHUT_RDWR)  # its transport reads the end, and closes it
+        for _ in range(CLOSING_TURNS_MAX):
+            if all(plug.fileno() < 0 for plug in self._sockets):
+                break
+            await asyncio.sleep(0)
+
+    def _new_socket(self, address: aiohttp.AddrInfoType) -> socket.socket:
+        plug = socket.socket(*address[:3])
+        self._sockets.add(plug)
+        return plug
 
     async def _get(self, key: ConnectionKey, traces: list[Trace]) -> Connection | None:
         while (found := await super()._get(key, traces)) is not None:

@@ -23,7 +23,7 @@ import structlog
 
 from unmoor.kube import token_store
 from unmoor.kube.auth import AuthError, Oidc, is_token
-from unmoor.kube.connection import UNTIMED, beginning
+from unmoor.kube.connection import UNTIMED, Pool, beginning
 from unmoor.kube.refusal import ConfigError
 from unmoor.kube.renewal import Grant, Proof
 from unmoor.kube.rotating import Rotating
@@ -148,7 +148,7 @@ class Issuer:
         auth = self._auth
         try:
             context = trusting(self._authority.texts()[0], auth.origin, "idp-certificate-authority")
-            connector = aiohttp.TCPConnector(ssl=context)
+            connector = Pool(limit=1, tls=context)
             async with aiohttp.ClientSession(connector=connector, timeout=UNTIMED) as session:
                 about = await self._metadata(session)
                 return await self._refreshed(session, about)
