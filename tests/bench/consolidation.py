@@ -37,13 +37,15 @@ def read_looking(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("a look of all methods, nothing to do", raw["cold_s"], "s", goal=5.0)
     after = "the same after 1 % of the pods have changed"
     yield Figure(after, raw["changed_s"] * 1e3, "ms", goal=200.0)
+    yield Figure("the same when the search for several nodes is due", raw["rested_s"] * 1e3, "ms")
     yield Figure("pods that changed", raw["changed_pods"], "")
     yield Figure("the same again, nothing has changed", raw["same_s"] * 1e3, "ms")
     for what, words in (("cold", "candidates looked at"), ("changed", "after the change")):
         share = raw[f"{what}_coverage"] * 100
         yield Figure(f"{words}, share", share, "%", goal=100.0, is_most=False)
     yield Figure("candidates", raw["cold_eligible"], "")
-    yield Figure("of these, asked of by a simulation", raw["cold_asked"], "")
+    yield Figure("simulations of the first look", raw["cold_asked"], "")
+    yield Figure("simulations after the change", raw["changed_asked"], "")
     yield Figure("the search for several nodes", raw["search_s"], "s", goal=5.0)
     yield Figure("nodes that it finds", raw["search_gone"], "")
     yield Figure("pods that it moves", raw["search_moved"], "")

@@ -23,8 +23,10 @@ from tests.bench.gauges import Pauses, Stopwatch, memory_mb, print_measured
 from tests.bench.planned import Played
 from unmoor.engine.plan import Plan
 from unmoor.model import kinds
+from unmoor.model.moment import Moment
 from unmoor.policy import candidates, consolidation, disruption_cost, methods, multi_node
 from unmoor.policy.look import Look
+from unmoor.policy.search_rest import REST_MAX_S
 from unmoor.policy.simulation import Outcome, Simulation
 from unmoor.policy.verdict import Method, Reason
 from unmoor.runtime.executor import ThreadExecutor
@@ -40,11 +42,9 @@ class Reluctant(Simulation):
     def __init__(self, of: Simulation) -> None:
         """Ask ``of``."""
         self.__dict__ = of.__dict__
-        self.asked: list[frozenset[str]] = []
 
     def without(self, nodes: Collection[str]) -> Outcome:
         """Find the answer, and say no."""
-        self.asked.append(frozenset(nodes))
         super().without(nodes)
         return Outcome(NO)
 
@@ -61,6 +61,9 @@ def measured(nodes: int, pods: int) -> dict[str, Any]:
     names = [node.name for node in played.store.sorted(kinds.NODES)]
     found["changed_pods"] = change(played.store, names, 0)
     found |= {f"changed_{what}": one for what, one in _looked(played).items()}
+    change(played.store, names, 2)
+    played.moment = Moment(played.moment.wall, played.moment.after(REST_MAX_S))
+    found |= {f"rested_{what}": one for what, one in _looked(played).items()}
     found |= {"peak_mb": memory_mb()}
     return found | asyncio.run(_beside(played, names))
 
@@ -126,6 +129,7 @@ def _looked(played: Played) -> dict[str, Any]:
     assert look.simulation is not None
     simulation = Reluctant(look.simulation)
     look.__dict__["simulation"] = simulation
+    before = simulation.simulated
     proposal = methods.propose(look)
     cpu_s = watch.cpu_s
     assert proposal.command is None, proposal.command
@@ -138,7 +142,7 @@ def _looked(played: Played) -> dict[str, Any]:
         "s": cpu_s,
         "eligible": len(eligible),
         "coverage": len(said & eligible) / max(len(eligible), 1),
-        "asked": len(simulation.asked),
+        "asked": simulation.simulated - before,
     }
 
 

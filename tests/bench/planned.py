@@ -62,6 +62,7 @@ class Played:
         self.moves: Counter[tuple[str, str]] = Counter()
         self._simulator = Simulator()
         self._come = 0
+        self.moment = MOMENT
         sharing = {kind.type: Sharing(kind.type) for kind in KNOWN.values()}
         for ref, body in generator.generate(mix, self.types.values()):
             kind = KNOWN.get(ref.kind)
@@ -73,7 +74,7 @@ class Played:
 
     def look(self) -> Look:
         """At what is there now."""
-        return Look(self.store.freeze(), MOMENT, self._simulator)
+        return Look(self.store.freeze(), self.moment, self._simulator)
 
     def forget_what_was_found(self) -> None:
         """The next look is the first."""

@@ -56,7 +56,7 @@ def files() -> tuple[Path, ...]:
     found = []
     for directory, names, leaves in os.walk(ROOT):
         names[:] = sorted(name for name in names if _is_ours(name))
-        found += [Path(directory, leaf) for leaf in sorted(leaves)]
+        found += [Path(directory, leaf) for leaf in sorted(leaves) if leaf != ".git"]
     return tuple(path for path in found if path.is_file() and not path.is_symlink())
 
 

@@ -61,7 +61,9 @@ def judge(
 
 
 def _judged(roster: Roster, node: Node, method: Method, wants: Wants, running: str = "") -> Judged:
-    view, moment, machine = roster.view, roster.moment, roster.machine_of(node)
+    if (known := roster.candidates.get(node.name)) is not None:
+        return _asked(roster, known, method, wants)
+    view, machine = roster.view, roster.machine_of(node)
     if machine is None:
         return Judged(_is_foreign(view, node, method))
     out = _is_out(view, node, machine, method, running)
@@ -74,7 +76,13 @@ def _judged(roster: Roster, node: Node, method: Method, wants: Wants, running: s
         missing = _blocked(node, machine, method, Reason.PROVISIONER_MISSING, message)
         return _staying(*_protecting(node, machine, method), missing)
     candidate = Candidate(node, machine, provisioner, roster.counted(node.name))
-    verdict = wants(candidate, moment)
+    roster.candidates[node.name] = candidate
+    return _asked(roster, candidate, method, wants)
+
+
+def _asked(roster: Roster, candidate: Candidate, method: Method, wants: Wants) -> Judged:
+    node, machine = candidate.node, candidate.machine
+    verdict = wants(candidate, roster.moment)
     if verdict.is_refusal and not verdict.event:
         return Judged(verdict)
     blocked = (
@@ -214,7 +222,7 @@ def _blocking_pods(roster: Roster, candidate: Candidate, method: Method) -> Iter
         message = pods.about_unreadable(*unreadable)
         yield _blocked(node, machine, method, Reason.UNREADABLE_POD, message)
     blocking = pods.blocking(candidate.pods, roster.moment, _patience(view))
-    yield from islice(_budgets_of(view, candidate, blocking, method), TOLD_MAX)
+    yield from islice(_budgets_of(roster, candidate, blocking, method), TOLD_MAX)
     kept = [pod for pod in blocking if pod.is_do_not_evict]
     for pod in kept[:TOLD_MAX]:
         message = (
@@ -225,13 +233,15 @@ def _blocking_pods(roster: Roster, candidate: Candidate, method: Method) -> Iter
 
 
 def _budgets_of(
-    view: View, candidate: Candidate, blocking: Iterable[Pod], method: Method
+    roster: Roster, candidate: Candidate, blocking: Iterable[Pod], method: Method
 ) -> Iterator[Verdict]:
     """Each budget is told once, however many of its pods are there."""
     node, machine = candidate.node, candidate.machine
     told: set[tuple[str, ...]] = set()
     for pod in blocking:
-        budgets = drain.budgets_over(view, pod)
+        budgets = roster.budgets_over(pod)
+        if not budgets:
+            continue
         names_of = tuple(f"{one.namespace}/{one.name}" for one in budgets)
         is_two = len(budgets) > 1
         if names_of in told or not (is_two or any(drain.is_exhausted(b, pod) for b in budgets)):

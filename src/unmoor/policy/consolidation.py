@@ -81,6 +81,10 @@ def propose(look: Look) -> Proposal:
     # Else some of them are needed for pods that have none yet.
     others = [one for one in ordered if one.pods]
     found, filled = allowance.within(look, found, others, budgets.UNDERUTILIZED, empty)
+    if look.is_search_resting:
+        single = _one_by_one(look, every, (*empties, *others))
+        if single.command is None:
+            return single
     removal = multi_node.find(
         look, (*empty, *filled), lambda one: second_thoughts.about(look, one, METHOD) is None
     )

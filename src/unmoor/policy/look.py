@@ -16,7 +16,7 @@ from unmoor.engine.scene import Doubts
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
-from unmoor.policy import provisionable, stock
+from unmoor.policy import provisionable, search_rest, stock
 from unmoor.policy.roster import Roster
 from unmoor.policy.simulation import Outcome, Simulation, Simulator
 
@@ -47,7 +47,7 @@ class Look:
         """
         self.view = view
         self.moment = moment
-        self._simulator = simulator
+        self._simulator = simulator or Simulator()
         self._doubts = doubts
         self.is_observing = is_observing
         self.gone = frozenset(gone)
@@ -69,11 +69,19 @@ class Look:
         self._explained += places
         return outcome.why_not
 
+    @property
+    def is_search_resting(self) -> bool:
+        """True while a search for several nodes that found nothing need not be repeated."""
+        rest = self._simulator.rests.get(self.is_observing)
+        return rest is not None and rest.holds(self.view, self.moment)
+
+    def rest_search(self, placed: int) -> None:
+        """Note that a search has placed so many pods in vain; 0: it has found something."""
+        self._simulator.rests[self.is_observing] = search_rest.after(placed, self.view, self.moment)
+
     @cached_property
     def roster(self) -> Roster:
         """What is to be known of each node, whatever the method."""
-        if self._simulator is None:
-            return Roster(self.view, self.moment, is_of_all=True)
         return self._simulator.roster(self.view, self.moment)
 
     @cached_property
@@ -85,6 +93,5 @@ class Look:
             return None
         types = stock.in_stock(sold.result, stock.sold_out(self.view, self.moment))
         wanting = provisionable.find(self.view, self.moment)
-        simulator = self._simulator or Simulator()
-        found = simulator.simulation(self.view, types, wanting, self._doubts)
+        found = self._simulator.simulation(self.view, types, wanting, self._doubts)
         return found.beside(self.gone) if self.gone else found

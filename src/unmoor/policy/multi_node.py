@@ -46,15 +46,18 @@ def find(
     if simulation is None:
         return None
     room = Room(simulation, candidates)
-    purse = Purse(PLACED_MAX)
+    purse, second = Purse(PLACED_MAX), Purse(PLACED_MAX)
     found = [one for one in best_sets(look, room, candidates, purse) if may_go(one)]
     known = max((one.saving_usd_per_h or 0.0 for one in found), default=0.0)
-    bisection = bisected(look, candidates, room, Purse(PLACED_MAX), known)
+    bisection = bisected(look, candidates, room, second, known)
     if bisection is not None and may_go(bisection) and comes_about(simulation, bisection):
         found.append(bisection)
     best = max(found, key=_worth, default=None)
     # What one node alone saves as well, several need not be moved for.
-    return best if best is not None and len(best.nodes) >= NODES_LEAST else None
+    if best is not None and len(best.nodes) < NODES_LEAST:
+        best = None
+    look.rest_search(0 if best else 2 * PLACED_MAX - purse.left - second.left)
+    return best
 
 
 def _worth(removal: Removal) -> tuple[float, int, int]:

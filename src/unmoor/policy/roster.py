@@ -15,6 +15,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.kinds import BUDGETS
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
@@ -23,7 +24,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.snapshot import View
 from unmoor.model.validation import FieldError
-from unmoor.policy import observing, ownership, pods
+from unmoor.policy import drain, observing, ownership, pods
 from unmoor.policy.command import Candidate
 from unmoor.policy.verdict import Method, Verdict
 
@@ -65,6 +66,16 @@ class Roster:
         changed = None if before is None else view.changed_since(before.view, BUDGETS)
         self._stale = frozenset(namespace for namespace, _ in changed or ())
         self._known = {} if before is None or changed is None else before.entries
+        self._budgets: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
+        self.candidates: dict[str, Candidate] = {}
+        """The nodes that a method was asked about, by name: the next one is asked at once."""
+
+    def budgets_over(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+        """Return the budgets that select a pod of this view; pods of a workload share labels."""
+        key = (pod.metadata.namespace, id(pod.metadata.labels))
+        if key not in self._budgets:
+            self._budgets[key] = drain.budgets_over(self.view, pod)
+        return self._budgets[key]
 
     def machine_of(self, node: Node) -> Machine | None:
         """Return the machine behind a node of ours, None when it is not ours or has none."""

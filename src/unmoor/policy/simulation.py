@@ -31,6 +31,7 @@ from unmoor.model.wording import counted
 from unmoor.policy import nomination
 from unmoor.policy.provisionable import Wanting
 from unmoor.policy.roster import Roster
+from unmoor.policy.search_rest import Rest
 
 if TYPE_CHECKING:
     from unmoor.engine.bulk.whatif import WhatIf
@@ -108,19 +109,27 @@ class Simulation:
         self._gone = frozenset(gone)
         self._what_if = what_if
         self._tenants = what_if.tenants
-        self._known = known
-        self._loads: dict[str, Load] = {}
+        self._places = {one.name: one for one in what_if.scene.places}
+        self.loaded = {
+            name: one for name, one in known.items() if one.place is self._places.get(name)
+        }
+        """The loads that were asked for so far, with what each is of."""
+
+    @property
+    def simulated(self) -> int:
+        """How many answers so far were neither remembered nor vouched for by a witness."""
+        return self._what_if.simulated
 
     def beside(self, gone: Collection[str]) -> Simulation:
         """Return the same, as if these nodes were gone already, and their pods elsewhere."""
-        return Simulation(self._what_if, self.types, gone)
+        return Simulation(self._what_if, self.types, gone, self.loaded)
 
     def without(self, nodes: Collection[str]) -> Outcome:
         """Return what would become of the pods of these nodes if they were gone."""
         if not self._gone:
             return Outcome(self._what_if.without(nodes))
         plan = self._what_if.without([*nodes, *sorted(self._gone.difference(nodes))])
-        known = {one.name: one for one in self._what_if.scene.places}
+        known = self._places
         elsewhere = {pod.key for name in self._gone if name in known for pod in known[name].pods}
         placements = {pod: at for pod, at in plan.placements.items() if pod not in elsewhere}
         base = self._what_if.without(sorted(self._gone))
@@ -145,7 +154,11 @@ class Simulation:
 
     def load_of(self, node: str) -> Load:
         """Return what the pods of a node that would move use, and what it has free besides."""
-        return self._all_loads[node] if node in self._all_loads else Load({}, {})
+        if node not in self.loaded:
+            if node not in self._places:
+                return Load({}, {})
+            self.loaded[node] = _Loaded(self._places[node], self._load(self._places[node]))
+        return self.loaded[node].load
 
     def fill_of(self, node: str) -> float:
         """Return the share of its cpu or memory, whichever is more, that would move."""
@@ -169,25 +182,10 @@ class Simulation:
         for place in self._what_if.scene.places:
             if place.is_open and place.name not in self._gone:
                 for name in total:
-                    total[name] += max(self._all_loads[place.name].free.get(name, 0), 0)
+                    total[name] += max(self.load_of(place.name).free.get(name, 0), 0)
         return total
 
-    @property
-    def _all_loads(self) -> dict[str, Load]:
-        if not self._loads:
-            self._loads = {one.name: self._load(one) for one in self._what_if.scene.places}
-            self._known = {}
-        return self._loads
-
-    def loaded(self) -> dict[str, _Loaded]:
-        """Return the loads that were found, with what each is of; nothing if nobody asked."""
-        places = self._what_if.scene.places if self._loads else ()
-        return {one.name: _Loaded(one, self._loads[one.name]) for one in places}
-
     def _load(self, place: Place) -> Load:
-        known = self._known.get(place.name)
-        if known is not None and known.place is place:
-            return known.load
         used = resources.total(self._tenants.of(pod).used for pod in place.pods if is_moved(pod))
         there = resources.total(self._tenants.of(pod).used for pod in place.pods)
         taken = resources.add(place.reserved, there)
@@ -210,6 +208,8 @@ class Simulator:
         self._last: _Last | None = None
         self._since: float | None = None
         self._roster: Roster | None = None
+        self.rests: dict[bool, Rest] = {}
+        """Of the search for several nodes: by whether the look only observes."""
 
     def looking_since(self, moment: Moment) -> float:
         """Return when it was first asked this, on the monotonic clock."""
@@ -240,7 +240,7 @@ class Simulator:
             scene = msgspec.structs.replace(scene, promised=promised)
         last, self._last = self._last, None  # What is left half done is not used again.
         if last is None or not last.is_of(scene, wanting.pods):
-            known = {} if last is None else last.answering.loaded()
+            known = {} if last is None else last.answering.loaded
             what_if = self._followed(scene, wanting, None if last is None else last.what_if)
             answering = Simulation(what_if, {one.name: one for one in sold}, known=known)
         else:

@@ -48,7 +48,7 @@ class Counting:
         self._gone: Counts = np.zeros(0, dtype=np.int64)
         self._left: dict[int, dict[int, int]] = {}
         """By person: from which rows it is gone, and how often it was there."""
-        self._live: list[Tally] = []
+        self.live: list[Tally] = []
         for person, _, _ in ground.people.values():
             self._register(person)
         for person, _, _ in ground.people.values():
@@ -76,11 +76,11 @@ class Counting:
         for machine, _ in self._fleet.changed():
             for number, share in machine.shares.items():
                 self._book.all[number].replace(share, NOTHING)
-        for tally in self._live:
+        for tally in self.live:
             self._count_placed(tally, -1)
             self._count_gone(tally, 1)
             tally.is_live = False
-        self._live = []
+        self.live = []
 
     def renew(self, person: Person, rows: Mapping[int, int]) -> Iterator[int]:
         """Count so many more of a person, or fewer, in these rows; yield the tallies' numbers."""
@@ -286,7 +286,7 @@ class Counting:
     def _enter(self, tally: Tally) -> None:
         """Count what has happened since the simulation began."""
         tally.is_live = True
-        self._live.append(tally)
+        self.live.append(tally)
         if tally.presence is not None:
             tally.presence.begin(self._fleet)
         self._count_gone(tally, -1)

@@ -113,6 +113,7 @@ class Greedy:
         self.remaining = {one.provisioner: dict(one.remaining) for one in self.templates}
         self._made: Counter[str] = Counter()
         self._labelled = 0
+        self.attempts: list[tuple[Ask, int]] = []
         self.placements: dict[Key, str] = {}
         self.given_up: dict[Key, tuple[str, ...]] = {}
         self._now: dict[int, tuple[int, Layout]] = {}
@@ -132,7 +133,7 @@ class Greedy:
         stuck: dict[int, tuple[int, int, int]] = {}
         while queue and failed < len(queue):
             pod, level = queue.popleft()
-            ask = self._ask(pod, level)
+            ask = self.crowd.ask(pod, level)
             known = stuck.get(ask.number)
             is_stuck = known is not None and known == self._stamp(ask)
             if not is_stuck and self._place(ask, pod):
@@ -167,7 +168,7 @@ class Greedy:
         if row is None and started is None:
             return False
         for level in range(levels_of(pod, has_soft_taints=self.has_soft_taints) + 1):
-            ask = self._ask(pod, level)
+            ask = self.crowd.ask(pod, level)
             if ask.is_too_large or self._is_taken(ask):
                 continue
             layout = self.layout(ask)
@@ -183,7 +184,7 @@ class Greedy:
         found = []
         order_of = self.spreading.order_of if self.spreading else oracle.order_of
         for pod in pods:
-            ask = self._ask(pod, 0)
+            ask = self.crowd.ask(pod, 0)
             own = self._own.get(ask.number)
             if own is None:
                 own = self._own[ask.number] = judge.own_refusals(ask.wish)
@@ -204,9 +205,6 @@ class Greedy:
             for content, term in terms:
                 found.setdefault(content, term)
         return tuple(found.values())
-
-    def _ask(self, pod: Pod, level: int) -> Ask:
-        return self.crowd.ask(pod, level)
 
     def _stamp(self, ask: Ask) -> tuple[int, int, int]:
         """While this stays, a class that found no place finds none."""
@@ -263,6 +261,7 @@ class Greedy:
 
     def _place(self, ask: Ask, pod: Pod) -> bool:
         if ask.is_too_large or self._is_taken(ask):
+            self.attempts.append((ask, NONE))
             return False
         layout = self.layout(ask)
         if self._place_standing(ask, pod, layout):
@@ -291,6 +290,7 @@ class Greedy:
             at = self.spreading.choose(ask, pod, layout)
         else:
             at = self.finder.first(ask, layout) if self.ground.count else NONE
+        self.attempts.append((ask, at))
         return at != NONE and self._stand(at, ask, pod)
 
     def _stand(self, at: int, ask: Ask, pod: Pod) -> bool:

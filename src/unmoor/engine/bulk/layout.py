@@ -131,8 +131,11 @@ class Layout:
 
         -1 stands for a node without the label.
         """
-        self._grow(domains)
-        found = self._let(domains, where, np.ones(len(where), dtype=bool))
+        if domains.room < len(where):  # many nodes in few domains: each domain is asked once
+            found = self.allowed(domains)[where]
+        else:
+            self._grow(domains)
+            found = self._let(domains, where, np.ones(len(where), dtype=bool))
         found[where < 0] = not self.needs_domain(domains.key)
         return found
 

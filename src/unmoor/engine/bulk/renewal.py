@@ -5,8 +5,10 @@ Must not: guess. Where anything but the pods has changed, all rows are to be mad
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from unmoor.engine import judge
 from unmoor.engine.bulk.crowd import Person, columns_of
@@ -59,6 +61,25 @@ def news_of(then: Scene, now: Scene, rows: Iterable[int]) -> list[News]:
         come = [pod for pod in after if id(pod) not in old]
         found.append(News(at, come, [pod for pod in before if id(pod) not in new]))
     return found
+
+
+def rows_that_differ(
+    compiled: Greedy, scene: Scene, rows: Iterable[int], moves: Callable[[Pod], bool]
+) -> list[int]:
+    """Return which of these rows differ to a simulation: most changes of a pod do not."""
+    crowd, tenants = compiled.crowd, compiled.tenants
+
+    def seen(pod: Pod) -> tuple[object, ...]:
+        who = (pod.key, pod.uid, pod.metadata.creation_timestamp)
+        return (who, crowd.number_of(pod), tenants.of(pod).used, moves(pod))
+
+    def differ(then: Place, now: Place) -> bool:
+        if len(then.pods) != len(now.pods) or replace(then, pods=()) != replace(now, pods=()):
+            return True
+        pairs = zip(then.pods, now.pods, strict=True)
+        return any(old is not new and seen(old) != seen(new) for old, new in pairs)
+
+    return [at for at in rows if differ(compiled.scene.places[at], scene.places[at])]
 
 
 def covers(compiled: Greedy, pods: Iterable[Pod]) -> bool:

@@ -94,7 +94,7 @@ class Spreading:
         free = self._ground.free
         left, shares = [], []
         for column, whole in zip(self._columns, self._whole, strict=True):
-            room, there = whole[rows], free[rows, column]
+            room, there = whole[rows], free[:, column][rows]
             shares.append(there / room)
             left.append((there - ask.row[column]) / room)
         score = BEST / 2 * (left[0] + left[1])
@@ -110,13 +110,13 @@ class Spreading:
         owner = pod.metadata.controller
         if owner is None or pod.spec.topology_spread_constraints:
             return NOBODY
-        there = np.zeros(self._ground.count)
+        there, in_zone = np.zeros(self._ground.count), np.zeros(self._zone_count)
         for known in (self._owned.get(owner.uid, {}), self._put.get(owner.uid, {})):
             for at, many in known.items():
                 if at not in self._ground.gone:
                     there[at] += many
+                    in_zone[self._zones[at]] += many
         zones = self._zones[rows]
-        in_zone = np.bincount(self._zones, there, self._zone_count)
         different = np.count_nonzero(np.bincount(zones, minlength=self._zone_count))
         crowd = there[rows] * log(len(rows) + 2) + in_zone[zones] * log(different + 2) + sum(SKEWS)
         most = crowd.max()

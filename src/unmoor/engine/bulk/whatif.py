@@ -17,11 +17,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.engine.bulk import greedy, renewal
-from unmoor.engine.bulk.answers import Explainer, answer, once_more
+from unmoor.engine.bulk.answers import Explainer, Reasons, answer, once_more
 from unmoor.engine.bulk.greedy import Greedy
 from unmoor.engine.bulk.hopeful import Lookout, Stuck
 from unmoor.engine.bulk.prices import Prices
 from unmoor.engine.bulk.spreading import Owned, Spreading, owned_by
+from unmoor.engine.bulk.witnesses import Change, Witnesses, room_in, witness_of
 from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene, freed_by
 from unmoor.engine.sites import Tenants
@@ -32,6 +33,8 @@ PODS_DEPARTED = 20
 """So many pods for each place may have gone before all rows are made anew: that forgets them."""
 ANSWERS_MAX = 20_000
 """So many answers are remembered, the latest, about 3 kB each: several for each node."""
+SPREAD_ANSWERS_MAX = 200
+"""Likewise of a scheduler that spreads, which is asked about large sets."""
 
 
 class _Compiled(NamedTuple):
@@ -40,6 +43,7 @@ class _Compiled(NamedTuple):
     greedy: Greedy
     prices: Prices
     lookout: Lookout
+    witnesses: Witnesses
 
 
 def is_moved(pod: Pod) -> bool:
@@ -66,12 +70,15 @@ class WhatIf:
         self._answers_max = answers_max
         self._compiled: _Compiled | None = None
         self._explaining: tuple[list[Pod], Explainer] | None = None
+        self.simulated = 0
+        """How many answers of ``without`` took a simulation."""
         self._look(scene)
 
     def _show(self, scene: Scene) -> None:
-        """Ask of this scene; nothing that was answered before holds."""
+        """Ask of this scene; what was answered before holds only by its witness."""
         self.scene = scene
         self._answers: dict[frozenset[str], Plan] = {}
+        self._spread: dict[frozenset[str], Plan] = {}
         self._stuck: dict[str, Stuck | None] = {}
         self._owned: Owned | None = None
 
@@ -108,7 +115,10 @@ class WhatIf:
         held = len(self._departed) + len(self._guests)
         is_small = held <= PODS_DEPARTED * len(scene.places)
         if is_small and renewal.covers(found.greedy, come):
+            other = renewal.rows_that_differ(found.greedy, scene, rows, self._moves)
+            room = room_in(found.greedy.ground, other)
             counts = renewal.renew(found.greedy, self.scene, news)
+            found.witnesses.follow(Change(found.greedy, other, room, counts))
             found.lookout.follow(found.greedy, rows, counts)
             self._compiled = found
         else:
@@ -144,7 +154,7 @@ class WhatIf:
 
         What ``solve`` says of standing places; machines to come are not made cheaper for it.
         """
-        with self._in_use(pods) as (compiled, _, _):
+        with self._in_use(pods) as (compiled, *_):
             self._guests |= {id(pod): pod for pod in pods}  # what is known of them goes by identity
             compiled.begin(pods)
             compiled.run()
@@ -153,19 +163,22 @@ class WhatIf:
         return placements
 
     def spread_without(self, gone: Collection[str]) -> Plan:
-        """Return where they go when a scheduler places them that spreads, the largest first.
-
-        Not remembered.
-        """
+        """Return where they go when a scheduler places them that spreads, the largest first."""
         asked = self._known(gone)
         if self._are_last_soft(asked):
             return self.without(gone)
+        if asked in self._spread:
+            return once_more(self._spread[asked])
+        if len(self._spread) >= SPREAD_ANSWERS_MAX:
+            self._spread.clear()
         if self._owned is None:
             self._owned = owned_by(self.scene.places)
-        with self._in_use() as (compiled, prices, _):
+        with self._in_use() as (compiled, prices, *_):
             ground, finder = compiled.ground, compiled.finder
             spreading = Spreading(ground, finder, compiled.columns, self._owned)
-            return self._asked(compiled, prices, asked, self.moved(asked), spreading)
+            self._spread[asked] = self._asked(compiled, prices, asked, self.moved(asked), spreading)
+            compiled.undo()
+        return self._spread[asked]
 
     def _known(self, names: Collection[str]) -> frozenset[str]:
         return frozenset(name for name in names if name in self._rows or name in self._started)
@@ -183,7 +196,7 @@ class WhatIf:
             if name not in self._stuck and self._is_one_place(name)
         }
         if new:
-            with self._in_use() as (compiled, _, lookout):
+            with self._in_use() as (compiled, _, lookout, _):
                 for name, at in new.items():
                     if not lookout.knows(at):
                         lookout.add(compiled, at, self.moved((name,)))
@@ -202,8 +215,19 @@ class WhatIf:
         pods = self.moved(gone)
         if self._are_last_soft(gone):
             return greedy.solve(self.scene.without(gone), pods)
-        with self._in_use() as (compiled, prices, _):
-            return self._asked(compiled, prices, gone, pods)
+        with self._in_use() as (compiled, prices, _, witnesses):
+            witness = None if self.scene.promised else witnesses.recall(gone)
+            if witness is None:
+                self.simulated += 1
+                witness = witness_of(compiled, self._asked(compiled, prices, gone, pods))
+                compiled.undo()
+            else:  # Reasons have numbers in them, so they are of the scene as it is now.
+                why = partial(self._explained, self.scene, gone, pods)
+                plan = replace(witness.plan, refused=Reasons(witness.plan.refused, why))
+                witness = witness._replace(plan=plan)
+            if not self.scene.promised and len(witnesses.current) < self._answers_max:
+                witnesses.current[gone] = witness
+        return witness.plan
 
     @contextmanager
     def _in_use(self, pods: Sequence[Pod] = ()) -> Iterator[_Compiled]:
@@ -214,7 +238,7 @@ class WhatIf:
         found, self._compiled = self._compiled, None
         if found is None or (pods and not renewal.covers(found.greedy, pods)):
             compiled = Greedy(self.scene, list(pods), tenants=self.tenants)
-            found = _Compiled(compiled, Prices(compiled.types), Lookout())
+            found = _Compiled(compiled, Prices(compiled.types), Lookout(), Witnesses())
         yield found
         self._compiled = found
 
@@ -230,6 +254,7 @@ class WhatIf:
         pods: list[Pod],
         spreading: Spreading | None = None,
     ) -> Plan:
+        """Run one simulation, which the caller has to undo."""
         rows = self._rows_of(gone)
         compiled.ground.take_away(rows)
         compiled.begin(pods, gone, spreading)
@@ -238,9 +263,7 @@ class WhatIf:
         for name in sorted(gone & self._started.keys()):
             self._free(compiled, self._started[name].provisioner, self._started[name].capacity)
         compiled.run()
-        plan = answer(compiled, prices, partial(self._explained, self.scene, gone, pods))
-        compiled.undo()
-        return plan
+        return answer(compiled, prices, partial(self._explained, self.scene, gone, pods))
 
     def _explained(self, scene: Scene, gone: frozenset[str], pods: list[Pod]) -> Explainer:
         """Who knows the reasons for one question: a simulation of its own, kept till the next."""
