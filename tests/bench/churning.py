@@ -1,10 +1,10 @@
 """What does `unmoor run` cost while pods come and go? (a process of its own)
 
-python -m tests.bench.churning --nodes 1000 --minutes 60 [--alone]
+python -m tests.bench.churning --nodes 1000 --minutes 60
 
 A realistic cluster in virtual time: so many pods a second are deleted, their workloads make others,
-the scheduler finds them places. All is one process, so what unmoor costs is what it takes more than
-the same without it (``--alone``).
+the scheduler finds them places. All is one process: a sampling timer says whose the processor time
+is. The server's history is compacted every minute, so it does not count as growth of memory.
 
 Must not: count how long it takes to make the cluster up.
 """
@@ -15,15 +15,20 @@ import argparse
 import asyncio
 import gc
 import json
+import signal
+import sys
+import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from random import Random
-from statistics import mean
 from typing import Any, TypeVar
 
 from tests.bench.gauges import Stopwatch, memory_mb
 from tests.bench.living import PRELUDE_S, WATCHED, peopled
 from unmoor.model import kinds
+from unmoor.model.base import Key
 from unmoor.model.kinds import ref_of
 from unmoor.model.pod import Pod
 from unmoor.model.settings import NAMESPACE
@@ -34,33 +39,70 @@ from unmoor.runtime.store import Store
 from unmoor.runtime.story import Record
 from unmoor.sim import virtual
 from unmoor.sim.clusters.mix import Mix
+from unmoor.sim.direct import DirectApi
 from unmoor.sim.world import Delays, Process, World
 
 T = TypeVar("T")
 PODS_A_SECOND = 10
-QUARTERS = 4
+SAMPLE_S = 0.004
+_IS_UNMOOR = ContextVar("is_unmoor", default=False)
+
+
+@contextmanager
+def charged(*, to_unmoor: bool) -> Iterator[None]:
+    """Say whose work this is; tasks that are created meanwhile inherit it."""
+    token = _IS_UNMOOR.set(to_unmoor)
+    try:
+        yield
+    finally:
+        _IS_UNMOOR.reset(token)
+
+
+class Sampler:
+    """Processor seconds of unmoor: each interval is charged to whoever runs at its end."""
+
+    def __init__(self) -> None:
+        self.unmoor_s = 0.0
+        self._last_s = 0.0
+
+    def __enter__(self) -> None:
+        self._last_s = time.process_time()
+        signal.signal(signal.SIGPROF, self._sample)
+        signal.setitimer(signal.ITIMER_PROF, SAMPLE_S, SAMPLE_S)
+
+    def __exit__(self, *_: object) -> None:
+        signal.setitimer(signal.ITIMER_PROF, 0)
+
+    def _sample(self, *_: object) -> None:
+        before_s, self._last_s = self._last_s, time.process_time()
+        if _IS_UNMOOR.get():
+            self.unmoor_s += self._last_s - before_s
 
 
 class Counted(ApiAround):
     """The API port, with a count of what went through."""
 
     def __init__(self, world: World) -> None:
-        """Stand in front of the world's own."""
-        super().__init__(world.api)
+        """With a decoder of its own, so that unmoor pays for decoding what it watches."""
+        super().__init__(DirectApi(world.server))
         self.calls: Counter[str] = Counter()
 
     async def _through(self, call: Call, ask: Callable[[], Awaitable[T]]) -> T:
         self.calls[call.verb] += 1
-        return await ask()
+        with charged(to_unmoor=False):
+            return await ask()
 
 
 class Hour:
-    """A cluster with pods that come and go, with unmoor in it or alone."""
+    """A cluster with pods that come and go, with unmoor in it."""
 
-    def __init__(self, mix: Mix, *, is_alone: bool) -> None:
-        self._mix, self._is_alone = mix, is_alone
+    def __init__(self, mix: Mix) -> None:
+        self._mix = mix
+        self.sampler = Sampler()
         self._dice = Random("churn")
         self.store = Store()
+        self._replaceable: dict[Key, Pod] = {}
+        self.store.subscribe(self._changed)
         self.rows: list[dict[str, float]] = []
         self.calls: Counter[str] = Counter()
         self.steps: Counter[str] = Counter()
@@ -77,20 +119,24 @@ class Hour:
             api = Counted(world)
             options = Options(namespace=NAMESPACE, lease=None)
             unmoor = Process(world, options, api=api, observers=[self._heard])
-            if not self._is_alone:
+            with charged(to_unmoor=True):
                 await unmoor.start()
             gc.collect()
             gc.freeze()
-            for _ in range(minutes):
+            for minute in range(1, minutes + 1):
+                version = world.server.store.version
                 await self._minute(world, unmoor, api)
+                for table in world.server.store.tables.values():
+                    table.forget(table.position_after(version) - table.trimmed)
+                print(f"minute {minute} of {minutes}: {self.rows[-1]}", file=sys.stderr)
             self.calls = api.calls
-            if not self._is_alone:
-                await unmoor.stop()
+            await unmoor.stop()
             following.cancel()
             await asyncio.gather(following, return_exceptions=True)
 
     async def _minute(self, world: World, unmoor: Process, api: Counted) -> None:
         watch, before, steps = Stopwatch(), api.calls.total(), self.steps.total()
+        unmoor_s = self.sampler.unmoor_s
         for _ in range(60):
             await world.clock.sleep(1.0)
             unmoor.check()
@@ -100,6 +146,8 @@ class Hour:
         self.rows.append(
             {
                 "cpu_s": watch.cpu_s,
+                "unmoor_cpu_s": self.sampler.unmoor_s - unmoor_s,
+                "events": len(world.server.list(kinds.EVENTS).items),
                 "calls": api.calls.total() - before,
                 "steps": self.steps.total() - steps,
                 "memory_mb": memory_mb("VmRSS"),
@@ -110,8 +158,15 @@ class Hour:
 
     def _going(self) -> list[Pod]:
         """Who is deleted this second: anybody whose workload will make another."""
-        pods = [one for one in self.store.sorted(kinds.PODS) if _has_a_successor(one)]
-        return self._dice.sample(pods, min(PODS_A_SECOND, len(pods)))
+        keys = sorted(self._replaceable)
+        drawn = self._dice.sample(keys, min(PODS_A_SECOND, len(keys)))
+        return [self._replaceable[key] for key in drawn]
+
+    def _changed(self, _kind: str, old: Any, new: Any) -> None:
+        if isinstance(new, Pod) and _has_a_successor(new):
+            self._replaceable[new.key] = new
+        elif isinstance(old, Pod):
+            self._replaceable.pop(old.key, None)
 
     def _heard(self, record: Record) -> None:
         self.steps[record.reconciler] += 1
@@ -124,18 +179,15 @@ def _has_a_successor(pod: Pod) -> bool:
     return bool(pod.node_name) and not is_out
 
 
-def measured(nodes: int, minutes: int, *, is_alone: bool) -> dict[str, Any]:
+def measured(nodes: int, minutes: int) -> dict[str, Any]:
     """What each minute has cost."""
-    hour = Hour(Mix(seed=1, nodes=nodes), is_alone=is_alone)
-    virtual.run(hour.live(minutes))
-    size = max(len(hour.rows) // QUARTERS, 1)
-    memory = [one["memory_mb"] for one in hour.rows]
+    hour = Hour(Mix(seed=1, nodes=nodes))
+    with hour.sampler:
+        virtual.run(hour.live(minutes))
     return {
         "minutes": minutes,
         "deleted": hour.deleted,
         "cpu_s": sum(one["cpu_s"] for one in hour.rows),
-        "first_mb": mean(memory[:size]),
-        "last_mb": mean(memory[-size:]),
         "calls": hour.calls,
         "steps": hour.steps,
         "crashes": hour.crashes[:3],
@@ -148,9 +200,8 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--nodes", type=int, required=True)
     parser.add_argument("--minutes", type=int, required=True)
-    parser.add_argument("--alone", action="store_true")
     given = parser.parse_args()
-    print(json.dumps(measured(given.nodes, given.minutes, is_alone=given.alone)))
+    print(json.dumps(measured(given.nodes, given.minutes)))
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ WAYS = {"ours": "our way", "plain": "the page's plain way"}
 MINUTES = ("10", "20")
 LONG_LIMIT_S = 3_600
 CHURNED = 1_000
-CHURN_MINUTES = 5
+CHURN_MINUTES = 60
 GOAL_OF_BOUND = 1.10
 GOAL_MOVES = 1.2
 PEER_MOVED_PER_USD = {100: 24.0, 300: 9.32, 1_000: 8.81}
@@ -140,34 +140,30 @@ def _lived(nodes: int, way: str, one: dict[str, Any]) -> Iterator[Figure]:
 
 
 def churning(size: Size) -> dict[str, Any]:
-    """With unmoor and without it."""
+    """One run, with a row for each minute."""
     asked = ("--nodes", str(min(size.nodes, CHURNED)), "--minutes", str(CHURN_MINUTES))
-    return {
-        name: client("tests.bench.churning", *asked, *more, limit_s=LONG_LIMIT_S)
-        for name, more in (("run", ()), ("alone", ("--alone",)))
-    }
+    return client("tests.bench.churning", *asked, limit_s=LONG_LIMIT_S)
 
 
 def read_churning(raw: dict[str, Any]) -> Iterator[Figure]:
     """The first minute is consolidation's; what comes after it is the churn's."""
-    run, alone = raw["run"]["rows"][1:], raw["alone"]["rows"][1:]
-    yield Figure("simulated time", raw["run"]["minutes"], "min")
-    yield Figure("pods that come and go", raw["run"]["deleted"] / raw["run"]["minutes"] / 60, "/s")
-    whole, without = (mean(one["cpu_s"] for one in rows) for rows in (run, alone))
-    first = raw["run"]["rows"][0]["cpu_s"] - raw["alone"]["rows"][0]["cpu_s"]
-    yield Figure("unmoor's processor time, the first minute", first, "s")
-    yield Figure("unmoor's processor time for a minute, then", whole - without, "s")
-    yield Figure("of the simulated cluster without it", without, "s")
+    first, *run = raw["rows"]
+    yield Figure("simulated time", raw["minutes"], "min")
+    yield Figure("pods that come and go", raw["deleted"] / raw["minutes"] / 60, "/s")
+    whole, ours = (mean(one[what] for one in run) for what in ("cpu_s", "unmoor_cpu_s"))
+    yield Figure("unmoor's processor time, the first minute", first["unmoor_cpu_s"], "s")
+    yield Figure("unmoor's processor time for a minute, then", ours, "s")
+    yield Figure("the simulated cluster's", whole - ours, "s")
     yield Figure("steps a minute", mean(one["steps"] for one in run), "")
-    yield Figure("API calls, the first minute", raw["run"]["rows"][0]["calls"], "")
+    yield Figure("API calls, the first minute", first["calls"], "")
     yield Figure("API calls a minute, then", mean(one["calls"] for one in run), "")
-    for name, rows in (("", run), (" without it", alone)):
-        grown = rows[-1]["memory_mb"] - rows[0]["memory_mb"]
-        yield Figure(f"memory{name}, the second minute", rows[0]["memory_mb"], "MB")
-        yield Figure(f"memory{name}, more in the last minute", grown, "MB")
+    for quarter in range(1, 5):
+        minute = max(raw["minutes"] * quarter // 4, 1)
+        yield Figure(f"memory after {minute} minutes", raw["rows"][minute - 1]["memory_mb"], "MB")
+    yield Figure("Events that the server holds at the end", run[-1]["events"], "")
     yield Figure("nodes, the second minute", run[0]["nodes"], "")
     yield Figure("nodes, the last minute", run[-1]["nodes"], "")
-    yield Figure("steps that crashed", len(raw["run"]["crashes"]), "", goal=0.0)
+    yield Figure("steps that crashed", len(raw["crashes"]), "", goal=0.0)
 
 
 BENCHMARKS = (
@@ -215,13 +211,12 @@ BENCHMARKS = (
     ),
     Benchmark(
         "churning",
-        "Some minutes of `unmoor run`",
+        "An hour of `unmoor run`",
         "A realistic cluster of 1,000 nodes in virtual time; ten pods a second are deleted, their "
         "workloads make others, the scheduler finds these places. The first minute has the first "
-        "consolidations. Cluster and unmoor are one process: the processor time of unmoor is what "
-        "is more than in the same minutes without it, and memory is that of both; its server keeps "
-        "what it has stored. An hour would take most of an hour of processor time, so it is five "
-        "minutes.",
+        "consolidations. Cluster and unmoor are one process. Processor time is attributed by "
+        "sampling; unmoor's includes decoding what it watches, but no HTTP. Memory is that of "
+        "both; the server keeps two minutes of history at most, and every Event.",
         churning,
         read_churning,
     ),

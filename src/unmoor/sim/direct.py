@@ -74,6 +74,10 @@ class Decoder:
         known[uid] = (version, decoded)
         return decoded
 
+    def forget(self, resource: Resource[Any], obj: JSON) -> None:
+        """Drop what is remembered of an object that was deleted."""
+        self._known.get(resource.type, {}).pop(obj["metadata"]["uid"], None)
+
 
 _RAW = dict[str, Any]
 
@@ -117,6 +121,8 @@ class DirectApi:
                 told = watch.next()
                 if told is not None:
                     decoded = decode(resource, told[1])
+                    if told[0] == "DELETED":
+                        self._decoder.forget(resource, told[1])
                     yield _event(told[0], decoded)
                 elif watch.take_bookmark():
                     yield Bookmark(str(watch.seen))

@@ -7,7 +7,7 @@ import pytest
 from tests.sim.apiserver.cast import add_node, add_pod, label
 from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.model.taint import Taint
-from unmoor.runtime.ports import ApiError, Bookmark, Broken, Change
+from unmoor.runtime.ports import ALL, ApiError, Bookmark, Broken, Change, DeleteOptions
 from unmoor.sim import virtual
 from unmoor.sim.apiserver import Server
 from unmoor.sim.direct import Decoder, DirectApi, send_bookmarks
@@ -120,3 +120,18 @@ async def test_closing_one_kind_leaves_the_others(server: Server) -> None:
     server.create(MACHINES.ref("m"), {"metadata": {"name": "m"}, "spec": {}})
 
     assert isinstance(await waiting, Change)
+
+
+async def test_a_deleted_object_is_not_kept_decoded(server: Server) -> None:
+    ref, decoder = add_pod(server, "p"), Decoder()
+    api = DirectApi(server, decoder)
+    await api.delete(ref, DeleteOptions(grace_s=0))
+    since = str(int(server.version) - 1)
+    raw = server.watch(PODS, ALL, since=since).next()
+    assert raw is not None
+    assert raw[0] == "DELETED"
+    kept = decoder.decode(PODS, raw[1])
+
+    await anext(api.watch(PODS, since=since))
+
+    assert decoder.decode(PODS, raw[1]) is not kept

@@ -19,7 +19,7 @@ from unmoor.model.kinds import BUDGETS, DEPLOYMENTS, JOBS, KINDS, PODS, REPLICA_
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.pod import Pod
 from unmoor.runtime.reconciler import either
-from unmoor.sim.actors.actor import Actor, Key
+from unmoor.sim.actors.actor import Actor, Key, Stage
 from unmoor.sim.actors.owners import scaled
 
 ADMITTED_FOR = timedelta(minutes=2)
@@ -31,6 +31,12 @@ class Budgets(Actor):
     """Keeps the status of every PodDisruptionBudget."""
 
     kinds: ClassVar[tuple[str, ...]] = (BUDGETS.kind, PODS.kind, *_SCALED, JOBS.kind)
+
+    def __init__(self, stage: Stage) -> None:
+        """Start without pods."""
+        super().__init__(stage)
+        self._pods: dict[str, dict[str, Pod]] = {}
+        """By namespace and name."""
 
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """A pod concerns the budgets that select it; a new size all budgets of its namespace."""
@@ -45,6 +51,10 @@ class Budgets(Actor):
                 self.mark(budget.key)
 
     def _look_at_pod(self, old: Pod | None, new: Pod | None) -> None:
+        if new is not None:
+            self._pods.setdefault(new.namespace, {})[new.name] = new
+        elif old is not None:
+            self._pods.get(old.namespace, {}).pop(old.name, None)
         if old is not None and new is not None and _facts(old) == _facts(new):
             return
         for pod in (old, new):
@@ -82,11 +92,7 @@ class Budgets(Actor):
         return look_again_at
 
     def _pods_in(self, namespace: str) -> list[Pod]:
-        return [
-            pod
-            for pod in self.store.all(PODS).values()
-            if pod.namespace == namespace and not pod.is_terminal
-        ]
+        return [pod for pod in self._pods.get(namespace, {}).values() if not pod.is_terminal]
 
     def _desired(self, budget: PodDisruptionBudget, pods: list[Pod]) -> tuple[int, int]:
         """(expected, desired): percentages are of what is expected, rounded up."""

@@ -14,12 +14,14 @@ from typing import Any, ClassVar
 import msgspec
 
 from unmoor.engine import judge
+from unmoor.engine.selection import content_of
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS, REVISIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.workload import DAEMON_TOLERATIONS, DaemonSet
+from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import Key, Stage
 from unmoor.sim.actors.owners import OwnerActor, pod_body, scaled, with_labels
 from unmoor.sim.actors.revisions import MARK, Marks, Revisions
@@ -41,12 +43,16 @@ class DaemonSets(OwnerActor):
         super().__init__(stage)
         self._revisions = Revisions(stage, DAEMON_SETS)
         self._said: dict[str, JSON] = {}
+        self._wanted: dict[str, dict[bytes, bool]] = {}
+        """By node and pod spec, whether such a pod belongs there; until the node changes."""
 
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """A node that comes, goes or changes concerns every DaemonSet."""
         if kind != NODES.kind:
             super().look(kind, old, new)
-        elif old is None or new is None or _looks_different(old, new):
+            return
+        self._wanted.pop(either(old, new).name, None)
+        if old is None or new is None or _looks_different(old, new):
             for key in sorted(self.store.all(DAEMON_SETS)):
                 self.mark(key)
 
@@ -65,14 +71,21 @@ class DaemonSets(OwnerActor):
         there: dict[str, list[Pod]] = {}
         for pod in self.store.pods_of(owner.uid):
             there.setdefault(pod.node_name, []).append(pod)
-        desired = 0
+        desired, content = 0, content_of(probe.spec)
         for node in self.store.sorted(NODES):
-            is_wanted = not judge.placement_refusals(probe, node)
+            is_wanted = self._is_wanted(probe, content, node)
             desired += is_wanted
             await self._keep(owner, node, there.get(node.name, []), template if is_wanted else None)
         await self._renew(owner, spec, desired, marks)
         await self._report(owner, desired, marks)
         return None
+
+    def _is_wanted(self, probe: Pod, content: bytes, node: Node) -> bool:
+        is_current = self.store.node(node.name) is node  # It may have changed during a write.
+        known = self._wanted.setdefault(node.name, {}) if is_current else {}
+        if content not in known:
+            known[content] = not judge.placement_refusals(probe, node)
+        return known[content]
 
     async def _renew(self, owner: DaemonSet, spec: JSON, desired: int, marks: Marks) -> None:
         """Delete pods of earlier templates, those that are not ready at once."""

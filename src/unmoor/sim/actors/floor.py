@@ -10,16 +10,18 @@ Must not: judge, or remember what the cluster does not say; dropping it costs ti
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable, Iterator
 from typing import TypeAlias
 
+from unmoor.engine import judge
 from unmoor.engine.places import volume_room_of
 from unmoor.engine.scene import Place
 from unmoor.engine.selection import Selection, Term, content_of, term_of
-from unmoor.engine.sites import Standing
-from unmoor.engine.wish import Wish
+from unmoor.engine.sites import Standing, Tenants
+from unmoor.engine.volumes import claims_of
+from unmoor.engine.wish import Wish, required_apart
 from unmoor.model import resources
-from unmoor.model.kinds import CSI_NODES, NODES
+from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
@@ -34,41 +36,60 @@ _Class: TypeAlias = tuple[str, bytes, bool]
 """Pods that nobody can tell apart by selecting: namespace, labels, and whether they are leaving."""
 
 
+class _Usage(Tenants):
+    """Also remembers what pods count for in the scores."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.scored: dict[int, Resources] = {}
+
+    def counted(self, pod: Pod) -> Resources:
+        key = id(self.of(pod).pod)  # ``of`` keeps the pod, so its id is not reused.
+        if key not in self.scored:
+            self.scored[key] = _counted(pod)
+        return self.scored[key]
+
+
 class Site(Standing):
-    """A node, and what its pods ask of others."""
+    """A node, with what filters and scores read of it for every pod."""
 
-    def __init__(self, place: Place, view: View) -> None:
+    def __init__(self, place: Place, view: View, usage: _Usage) -> None:
         """Start with the pods that are there."""
-        super().__init__(place, view)
-        self.counted: Resources = resources.total(_counted(pod) for pod in place.pods)
-        self.pulls: list[tuple[Term, int]] = []
-        self.is_guarded = False
-        for pod in place.pods:
-            self._hear(pod, view)
+        super().__init__(place, view, usage)
+        self.labels = place.labels
+        self.shown = content_of(judge.shown_by(place))
+        self.counted: Resources = resources.total(map(usage.counted, place.pods))
+        self.requested = resources.subtract(place.allocatable, self.free)
+        self.is_overcommitted = not resources.fits({}, self.free)
 
-    @property
-    def requested(self) -> dict[str, int]:
-        """What the pods on it ask for."""
-        return resources.subtract(self.place.allocatable, self.free)
-
-    def take(self, wish: Wish, view: View) -> None:
+    def take(self, wish: Wish) -> None:
         """Have a pod here that is bound, or as good as bound."""
         self.put(wish)
         self.counted = resources.add(self.counted, _counted(wish.pod))
-        self._hear(wish.pod, view)
+        self.requested = resources.subtract(self.place.allocatable, self.free)
+        self.is_overcommitted = not resources.fits({}, self.free)
 
-    def _hear(self, pod: Pod, view: View) -> None:
-        """Whom it wants near, or not, and how much; some are kept away whatever they say."""
-        affinity = pod.spec.affinity
-        if affinity is None:
-            return
-        near = affinity.pod_affinity or PodAffinity()
-        apart = affinity.pod_anti_affinity or PodAffinity()
-        self.is_guarded = self.is_guarded or bool(apart.required)
-        wanted = [(one, HARD_AFFINITY_WEIGHT) for one in near.required]
-        wanted += [(one.pod_affinity_term, one.weight) for one in near.preferred]
-        wanted += [(one.pod_affinity_term, -one.weight) for one in apart.preferred]
-        self.pulls += [(term_of(pod, one, view), weight) for one, weight in wanted]
+
+class TermIndex:
+    """Affinity terms of bound pods, each distinct one once, with its total weight on each node."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self._terms: dict[Hashable, tuple[Term, Counter[str]]] = {}
+
+    def add(self, term: Term, node: str, weight: int) -> None:
+        """Add to the term's weight on a node; the opposite weight takes it back."""
+        content = term.content
+        _, nodes = self._terms.setdefault(content, (term, Counter()))
+        nodes[node] += weight
+        if not nodes[node]:
+            del nodes[node]
+        if not nodes:
+            del self._terms[content]
+
+    def selecting(self, pod: Pod) -> Iterator[tuple[Term, Counter[str]]]:
+        """Yield the terms that select the pod, with their weights by node name."""
+        return (one for one in self._terms.values() if one[0].selection.has(pod))
 
 
 class Floor:
@@ -78,6 +99,11 @@ class Floor:
         """Look at everything at the first refresh."""
         self.view = view
         self.sites: dict[str, Site] = {}
+        self.guards = TermIndex()
+        """Required anti-affinity."""
+        self.pulls = TermIndex()
+        """Terms that count in the score."""
+        self._usage = _Usage()
         self._stale: set[str] = set()
         self._is_stale = True
         self._where: dict[_Class, Counter[str]] = {}
@@ -88,6 +114,15 @@ class Floor:
     def forget(self, node: str) -> None:
         """Something about this node, or about a pod on it, has changed."""
         self._stale.add(node)
+
+    def forget_volumes(self) -> None:
+        """A claim, volume or storage class has changed: that concerns the nodes with volumes."""
+        self._stale.update(
+            name
+            for name, site in self.sites.items()
+            if site.place.volume_room
+            and (site.attached or any(map(claims_of, site.pods)) or self.view.attachments_on(name))
+        )
 
     def forget_all(self) -> None:
         """Something has changed that concerns every node."""
@@ -100,28 +135,40 @@ class Floor:
         if not self._stale:
             return
         stale, self._stale = self._stale, set()
+        if len(self._usage.scored) > 2 * len(self.view.all(PODS)):
+            self._usage = _Usage()
+        is_in_order = stale <= self.sites.keys()
         for name in sorted(stale):
-            old = self.sites.pop(name, None)
-            for pod in old.pods if old is not None else ():
-                self._count(pod, name, -1)
-            node = self.view.node(name)
-            if node is not None:
-                site = self.sites[name] = Site(self._place(node), self.view)
-                for pod in site.pods:
-                    self._count(pod, name, 1)
+            self._rebuild(name)
         for name, wish in assumed:
             if name in stale and name in self.sites:
                 self.take(name, wish)
-        self.sites = dict(sorted(self.sites.items()))
+        if not is_in_order:
+            self.sites = dict(sorted(self.sites.items()))
+
+    def _rebuild(self, name: str) -> None:
+        """Read one node again; only the pods that differ are counted again."""
+        old, node = self.sites.get(name), self.view.node(name)
+        gone = {id(pod): pod for pod in old.pods} if old is not None else {}
+        if node is None:
+            self.sites.pop(name, None)
+        else:
+            site = self.sites[name] = Site(self._place(node), self.view, self._usage)
+            for pod in site.pods:
+                if gone.pop(id(pod), None) is None:
+                    self._count(pod, name, 1)
+        for pod in gone.values():
+            self._count(pod, name, -1)
 
     def _begin(self) -> None:
         self._classes_most = max(CLASSES_MOST, 2 * sum(map(bool, self._where.values())))
         self.sites, self._where, self._labels, self._selected = {}, {}, [], {}
+        self.guards, self.pulls = TermIndex(), TermIndex()
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
     def take(self, name: str, wish: Wish) -> None:
         """Count a pod on a node of which the view does not know yet."""
-        self.sites[name].take(wish, self.view)
+        self.sites[name].take(wish)
         self._count(wish.pod, name, 1)
 
     def count(self, selection: Selection, *, with_leaving: bool) -> Counter[str]:
@@ -149,6 +196,10 @@ class Floor:
         there[name] += pods
         if not there[name]:
             del there[name]
+        for term in required_apart(pod, self.view):
+            self.guards.add(term, name, pods)
+        for term, weight in _pulls(pod, self.view):
+            self.pulls.add(term, name, pods * weight)
 
     def _place(self, node: Node) -> Place:
         pods = self.view.pods_on(node.name)
@@ -165,6 +216,19 @@ class Floor:
             pods=tuple(pod for pod in pods if not pod.is_terminal),
             volume_room=volume_room_of(self.view.get(CSI_NODES, node.name)),
         )
+
+
+def _pulls(pod: Pod, view: View) -> list[tuple[Term, int]]:
+    """Whom it wants near, or not, and how much."""
+    affinity = pod.spec.affinity
+    if affinity is None:
+        return []
+    near = affinity.pod_affinity or PodAffinity()
+    apart = affinity.pod_anti_affinity or PodAffinity()
+    wanted = [(one, HARD_AFFINITY_WEIGHT) for one in near.required]
+    wanted += [(one.pod_affinity_term, one.weight) for one in near.preferred]
+    wanted += [(one.pod_affinity_term, -one.weight) for one in apart.preferred]
+    return [(term_of(pod, one, view), weight) for one, weight in wanted]
 
 
 def _counted(pod: Pod) -> Resources:

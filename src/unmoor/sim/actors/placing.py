@@ -1,9 +1,7 @@
 """Which node gets this pod? The engine's judge says where it may run, kube-scheduler's scores where
 it runs best.
 
-Only what a pod requires keeps it from a node; what it prefers counts in the score. What others have
-to say is counted over all pods only for a pod that asks for it; for all others, only the nodes are
-looked at on which somebody keeps pods away.
+Only what a pod requires keeps it from a node; what it prefers counts in the score.
 
 Must not: bind, or wait for anything.
 """
@@ -15,12 +13,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
-from unmoor.engine import judge, oracle
-from unmoor.engine.company import Company, company_of, counts_for
+from unmoor.engine import judge
+from unmoor.engine.company import counts_for
 from unmoor.engine.refusal import Constraint, Refusal
 from unmoor.engine.selection import term_of
 from unmoor.engine.wish import Spread, Wish, levels_of, spread_of, wish_of
-from unmoor.model import names, resources, taint
+from unmoor.model import names, taint
 from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.pod import Pod
 from unmoor.model.resources import PODS
@@ -34,6 +32,7 @@ from unmoor.model.selector import LabelSelector, SelectorError
 from unmoor.model.snapshot import View
 from unmoor.model.workload import ReplicaSet, StatefulSet
 from unmoor.sim.actors import scoring
+from unmoor.sim.actors.filtering import per_class, refusals_of
 from unmoor.sim.actors.floor import Floor, Site
 from unmoor.sim.actors.scoring import Score
 
@@ -83,15 +82,10 @@ def place(wish: Wish, floor: Floor) -> str | No:
     if own:
         problem = ", ".join(_problem(one) for one in own)
         return No(len(sites), problem=problem)
-    company = _company(wish, floor)
-    may = [
-        site
-        for site in sites
-        if resources.fits(wish.requests, site.free)
-        and not oracle.standing_refusals(wish, company, site)
-    ]
+    refusals = refusals_of(wish, floor)
+    may = [site for site, against in zip(sites, refusals, strict=True) if not against]
     if not may:
-        return No(len(sites), _reasons(wish, company, sites))
+        return No(len(sites), _reasons(refusals))
     if len(may) == 1:
         return may[0].name
     return scoring.best_of([site.name for site in may], scores_of(wish, may, floor))
@@ -101,12 +95,10 @@ def scores_of(wish: Wish, sites: Sequence[Site], floor: Floor) -> dict[Score, sc
     """Return how good each of the nodes is for the pod, by each of the scores, unweighted."""
     pod = wish.pod
     mine = scoring.counted_coming(pod)
-    fit, balanced = [], []
-    for site in sites:
-        allocatable = site.place.allocatable
-        counted = resources.add(site.counted, mine)
-        fit.append(scoring.least_allocated(counted, allocatable))
-        balanced.append(scoring.balanced(site.requested, wish.requests, allocatable))
+    fit = [scoring.least_allocated(one.counted, one.place.allocatable, mine) for one in sites]
+    balanced = [
+        scoring.balanced(one.requested, wish.requests, one.place.allocatable) for one in sites
+    ]
     found: dict[Score, scoring.Scores] = {Score.FIT: fit, Score.BALANCED: balanced}
     more: tuple[tuple[Score, Callable[[Wish, Sequence[Site], Floor], list[int]]], ...] = (
         (Score.SPREAD, _spread),
@@ -117,19 +109,11 @@ def scores_of(wish: Wish, sites: Sequence[Site], floor: Floor) -> dict[Score, sc
     return found | {what: score(wish, sites, floor) for what, score in more}
 
 
-def _company(wish: Wish, floor: Floor) -> Company:
-    sites: list[Site] = list(floor.sites.values())
-    is_exclusive = any(need.is_exclusive for need in wish.needs)
-    if not (wish.spreads or wish.near or wish.apart or is_exclusive):
-        sites = [site for site in sites if site.is_guarded]
-    return company_of(wish, floor.view, sites, {})
-
-
-def _reasons(wish: Wish, company: Company, sites: Sequence[Site]) -> dict[str, int]:
+def _reasons(refusals: Iterable[tuple[Refusal, ...]]) -> dict[str, int]:
     found: dict[str, int] = {}
-    for site in sites:
-        for words in said_of(oracle.standing_refusals(wish, company, site)):
-            found[words] = found.get(words, 0) + 1
+    for against, nodes in Counter(refusals).items():
+        for words in said_of(against):
+            found[words] = found.get(words, 0) + nodes
     return found
 
 
@@ -160,32 +144,35 @@ def _spread(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
         for one in given or _by_default(pod, floor.view)
         if one.when_unsatisfiable == SCHEDULE_ANYWAY and one.topology_key
     ]
-    keys = [one.key for one in spreads]
-    known = [site for site in sites if not given or all(key in site.place.labels for key in keys)]
+    keys = {one.key for one in spreads if given}
+    known = [site for site in sites if keys <= site.labels.keys()] if keys else sites
     if not spreads or not known:
         return [0] * len(sites)
-    counts = [_domains(wish, one, known, floor, keys if given else ()) for one in spreads]
+    counts = [_domains(wish, one, known, floor, keys) for one in spreads]
     weights = [
         scoring.spread_weight(len(known if one.key == names.HOSTNAME else _values(one.key, known)))
         for one in spreads
     ]
-    names_known = {site.name for site in known}
-    crowds: list[int | None] = []
-    for site in sites:
-        if site.name not in names_known:
-            crowds.append(None)
-            continue
+
+    def crowding(site: Site) -> int | None:
+        if not keys <= site.labels.keys():
+            return None
         parts = [
             (count[domain], one.max_skew, weight)
             for one, count, weight in zip(spreads, counts, weights, strict=True)
-            if (domain := site.place.labels.get(one.key)) is not None
+            if (domain := site.labels.get(one.key)) is not None
         ]
-        crowds.append(scoring.crowding(parts))
-    return scoring.less_is_more(crowds)
+        return scoring.crowding(parts)
+
+    columns = (
+        [count.get(site.labels[one.key]) if one.key in site.labels else None for site in sites]
+        for one, count in zip(spreads, counts, strict=True)
+    )
+    return scoring.less_is_more(per_class(sites, columns, crowding))
 
 
 def _domains(
-    wish: Wish, spread: Spread, known: Sequence[Site], floor: Floor, keys: Sequence[str]
+    wish: Wish, spread: Spread, known: Sequence[Site], floor: Floor, keys: set[str]
 ) -> dict[str, int]:
     """Pods in each domain in which a node is that may take the pod; ``keys``: to be counted."""
     found = {domain: 0 for domain in _values(spread.key, known) if domain is not None}
@@ -194,8 +181,8 @@ def _domains(
         return found
     for name, pods in floor.count(spread.selection, with_leaving=False).items():
         site = floor.sites[name]
-        domain = site.place.labels.get(spread.key)
-        if domain not in found or not all(key in site.place.labels for key in keys):
+        domain = site.labels.get(spread.key)
+        if domain not in found or not keys <= site.labels.keys():
             continue
         if counts_for(wish, spread, site):
             found[domain] += pods
@@ -204,7 +191,7 @@ def _domains(
 
 def _values(key: str, sites: Iterable[Site]) -> dict[str | None, None]:
     """The different values of a label; to have none is one of them."""
-    return dict.fromkeys(site.place.labels.get(key) for site in sites)
+    return {site.labels.get(key): None for site in sites}
 
 
 def _by_default(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
@@ -241,7 +228,7 @@ def _pulled(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
     pulls: dict[str, Counter[str]] = {}
 
     def pull(site: Site, key: str, weight: int) -> None:
-        domain = site.place.labels.get(key)
+        domain = site.labels.get(key)
         if domain is not None:
             pulls.setdefault(key, Counter())[domain] += weight
 
@@ -250,16 +237,13 @@ def _pulled(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
             term = term_of(pod, one.pod_affinity_term, floor.view)
             for name, pods in floor.count(term.selection, with_leaving=True).items():
                 pull(floor.sites[name], term.key, sign * one.weight * pods)
-    for site in floor.sites.values():
-        for term, weight in site.pulls:
-            if term.selection.has(pod):
-                pull(site, term.key, weight)
+    for term, nodes in floor.pulls.selecting(pod):
+        for name, weight in nodes.items():
+            pull(floor.sites[name], term.key, weight)
+    if not pulls:
+        return [0] * len(sites)
     sums = [
-        sum(
-            worth[site.place.labels[key]]
-            for key, worth in pulls.items()
-            if key in site.place.labels
-        )
+        sum(worth[site.labels[key]] for key, worth in pulls.items() if key in site.labels)
         for site in sites
     ]
     return scoring.between(sums)
@@ -270,13 +254,15 @@ def _liked(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
     affinity = wish.pod.spec.affinity
     node = affinity.node_affinity if affinity is not None else None
     preferred = node.preferred if node is not None else ()
+    if not preferred:
+        return [0] * len(sites)
     sums = [sum(one.weight for one in preferred if _is_liked(one, site)) for site in sites]
     return scoring.of_the_most(sums)
 
 
 def _is_liked(one: PreferredSchedulingTerm, site: Site) -> bool:
     try:
-        return one.preference.matches(site.place.labels, site.name)
+        return one.preference.matches(site.labels, site.name)
     except SelectorError:
         return False
 
@@ -286,6 +272,8 @@ def _untainted(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
     tolerations = wish.pod.spec.tolerations
     against = [
         len(judge.taint_refusals(tolerations, site.place.taints, (taint.PREFER_NO_SCHEDULE,)))
+        if site.place.taints
+        else 0
         for site in sites
     ]
     return scoring.the_fewer_the_better(against)

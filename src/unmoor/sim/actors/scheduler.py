@@ -93,9 +93,11 @@ class Scheduler(Actor):
             if one is not None and _has_changed(old, new):
                 self._floor.forget(one.name)
                 self._look_again()
+        elif kind == NAMESPACES.kind:
+            self._floor.forget_all()  # Whom a namespace selector means.
+            self._look_again()
         elif kind not in {REPLICA_SETS.kind, STATEFUL_SETS.kind}:
-            # Who a namespace selector means, or what volumes are attached where.
-            self._floor.forget_all()
+            self._floor.forget_volumes()
             self._look_again()
 
     def _look_at_pod(self, old: Pod | None, new: Pod | None) -> None:

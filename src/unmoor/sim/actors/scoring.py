@@ -21,7 +21,6 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.engine.requests import requests_of
-from unmoor.model import resources
 from unmoor.model.pod import Pod
 from unmoor.model.resources import CPU, MEMORY, Resources
 from unmoor.model.scheduling import Container, ResourceRequirements
@@ -29,6 +28,7 @@ from unmoor.model.scheduling import Container, ResourceRequirements
 Scores: TypeAlias = Sequence[int]
 """One for each node, in the order of the nodes."""
 BEST = 100
+_NOTHING: Resources = {}
 COUNTED: tuple[str, ...] = (CPU, MEMORY)
 UNSAID: dict[str, str] = {CPU: "100m", MEMORY: "200Mi"}
 """What a container that asks for nothing counts for, for the least allocated node only."""
@@ -100,16 +100,16 @@ def _said(container: Container, unsaid: Iterable[str]) -> Container:
     return msgspec.structs.replace(container, resources=more)
 
 
-def least_allocated(counted: Resources, allocatable: Resources) -> int:
-    """The free share of cpu and memory, on average; ``counted``: on the node, the pod included."""
-    known = [name for name in COUNTED if allocatable.get(name, 0) > 0]
-    if not known:
-        return 0
-    shares = (
-        max(allocatable[name] - counted.get(name, 0), 0) * BEST // allocatable[name]
-        for name in known
-    )
-    return sum(shares) // len(known)
+def least_allocated(counted: Resources, allocatable: Resources, mine: Resources = _NOTHING) -> int:
+    """The free share of cpu and memory, on average, with ``counted`` and ``mine`` on the node."""
+    shares = known = 0
+    for name in COUNTED:
+        there = allocatable.get(name, 0)
+        if there > 0:
+            free = there - counted.get(name, 0) - mine.get(name, 0)
+            shares += free * BEST // there if free > 0 else 0
+            known += 1
+    return shares // known if known else 0
 
 
 def balanced(requested: Resources, mine: Resources, allocatable: Resources) -> int:
@@ -118,23 +118,23 @@ def balanced(requested: Resources, mine: Resources, allocatable: Resources) -> i
     ``requested``: on the node, the pod aside; ``mine``: by the pod, which is judged only if it asks
     for either. 75 where nothing changes.
     """
-    if not any(mine.get(name, 0) for name in COUNTED):
+    more_cpu, more_memory = mine.get(CPU, 0), mine.get(MEMORY, 0)
+    if not (more_cpu or more_memory):
         return 0
-    gain = _evenness(resources.add(requested, mine), allocatable) - _evenness(
-        requested, allocatable
-    )
+    cpu, memory = allocatable.get(CPU, 0), allocatable.get(MEMORY, 0)
+    gain = 0
+    if cpu > 0 and memory > 0:
+        used_cpu, used_memory = requested.get(CPU, 0), requested.get(MEMORY, 0)
+        after = _evenness((used_cpu + more_cpu) / cpu, (used_memory + more_memory) / memory)
+        gain = after - _evenness(used_cpu / cpu, used_memory / memory)
     return BEST // 2 + (BEST // 2 + gain) // 2
 
 
-def _evenness(requested: Resources, allocatable: Resources) -> int:
+def _evenness(cpu: float, memory: float) -> int:
     """Half the difference of the used shares is their standard deviation."""
-    shares = [
-        min(requested.get(name, 0) / allocatable[name], 1.0)
-        for name in COUNTED
-        if allocatable.get(name, 0) > 0
-    ]
-    apart = abs(shares[0] - shares[1]) / 2 if len(shares) == len(COUNTED) else 0.0
-    return int((1.0 - apart) * BEST)
+    if cpu > 1.0 or memory > 1.0:
+        cpu, memory = min(cpu, 1.0), min(memory, 1.0)
+    return int((1.0 - abs(cpu - memory) / 2) * BEST)
 
 
 def spread_weight(domains: int) -> float:
@@ -179,5 +179,9 @@ def the_fewer_the_better(values: Scores) -> list[int]:
 
 def best_of(names: Sequence[str], scores: Mapping[Score, Scores]) -> str:
     """Return the name with the highest weighted sum; of equals, the first by name."""
-    sums = [sum(WEIGHTS[what] * of[at] for what, of in scores.items()) for at in range(len(names))]
-    return min(zip(sums, names, strict=True), key=lambda one: (-one[0], one[1]))[1]
+    costs = [0] * len(names)
+    for what, of in scores.items():
+        if any(of):
+            weight = WEIGHTS[what]
+            costs = [cost - weight * one for cost, one in zip(costs, of, strict=True)]
+    return min(zip(costs, names, strict=True))[1]

@@ -29,6 +29,12 @@ class Selection:
         self._fields = _fields_of(rules, query.fields)
         self.is_all = not (query.namespace or self._labels or self._fields)
 
+    @property
+    def node_name(self) -> str:
+        """The ``spec.nodeName`` that is asked for, "" when objects of any node may match."""
+        equal = {path: value for path, _, value, is_equal in self._fields if is_equal}
+        return equal.get("spec.nodeName", "")
+
     def matches(self, obj: JSON) -> bool:
         """True when the object is among those that are meant."""
         meta = obj["metadata"]

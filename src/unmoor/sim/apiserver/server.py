@@ -165,7 +165,9 @@ class Server:
 
     def _select(self, table: Table, query: Query) -> Objects:
         selection = Selection(table.rules, query)
-        objects = [table.objects[key] for key in table.sorted_keys()]
+        node = selection.node_name
+        keys = sorted(table.on_node.get(node, ())) if node else table.sorted_keys()
+        objects = [table.objects[key] for key in keys]
         return objects if selection.is_all else [o for o in objects if selection.matches(o)]
 
     def _keep_snapshot(self, number: str, items: Objects) -> None:

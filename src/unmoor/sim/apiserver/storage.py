@@ -54,6 +54,7 @@ class Table:
         "history",
         "objects",
         "on_empty",
+        "on_node",
         "on_write",
         "resource",
         "rules",
@@ -80,6 +81,8 @@ class Table:
         self.on_empty: Callable[[], None] | None = None
         """Called when the last object is gone, of a kind that shall be served no more."""
         self.objects: dict[Key, JSON] = {}
+        self.on_node: dict[str, set[Key]] = {}
+        """Index by ``spec.nodeName``: every drain lists by it."""
         self.history: list[Entry] = []
         self.trimmed = 0
         """How many entries were dropped from the front of the history, ever."""
@@ -124,6 +127,21 @@ class Table:
     def forget_order(self) -> None:
         """Say that a key came or went."""
         self._order = None
+
+    def reindex(self, key: Key, old: JSON | None, new: JSON | None) -> None:
+        """Keep ``on_node`` up to date with one write."""
+        before, after = _node_of(old), _node_of(new)
+        if before and before != after:
+            self.on_node[before].discard(key)
+            if not self.on_node[before]:
+                del self.on_node[before]
+        if after:
+            self.on_node.setdefault(after, set()).add(key)
+
+
+def _node_of(obj: JSON | None) -> str:
+    spec = obj.get("spec") if obj is not None else None
+    return str(spec.get("nodeName") or "") if isinstance(spec, dict) else ""
 
 
 def _version_of(entry: Entry) -> int:
@@ -188,6 +206,7 @@ class Store:
         new["metadata"]["resourceVersion"] = str(self.version)
         old = table.objects.get(key)
         table.objects[key] = new
+        table.reindex(key, old, new)
         if old is None:
             table.forget_order()
         entry = Entry(self.version, "ADDED" if old is None else "MODIFIED", new, old)
@@ -202,6 +221,7 @@ class Store:
         """Forget an object; return its last state, under the version of its deletion."""
         self.version += 1
         old = table.objects.pop(key)
+        table.reindex(key, old, None)
         table.forget_order()
         last = {**old, "metadata": {**old["metadata"], "resourceVersion": str(self.version)}}
         entry = Entry(self.version, "DELETED", last, old)

@@ -1,0 +1,29 @@
+"""Asking once per class of nodes gives what asking the oracle about every node gives."""
+
+import pytest
+
+from tests.sim.clusters.worlds import decoded, generate
+from unmoor.engine import oracle
+from unmoor.engine.company import company_of
+from unmoor.model import kinds
+from unmoor.model.snapshot import View
+from unmoor.sim.actors.filtering import refusals_of
+from unmoor.sim.actors.floor import Floor
+from unmoor.sim.actors.placing import musts_of
+from unmoor.sim.clusters.mix import Mix, hard
+
+
+@pytest.mark.parametrize("mix", [*map(hard, range(12)), Mix(seed=1, nodes=20)])
+def test_every_node_refuses_as_the_oracle_says(mix: Mix) -> None:
+    objects = generate(mix)
+    known = sorted({ref.kind for ref, _ in objects} & kinds.KINDS.keys())
+    view = View.of(*(one for kind in known for one in decoded(objects, kinds.KINDS[kind])))
+    floor = Floor(view)
+    for pod in view.sorted(kinds.PODS):
+        floor.forget(pod.node_name)
+        floor.refresh(())
+        wish, sites = musts_of(pod, view), list(floor.sites.values())
+        company = company_of(wish, view, sites, {})
+        for site, found in zip(sites, refusals_of(wish, floor), strict=True):
+            expected = oracle.standing_refusals(wish, company, site)
+            assert [one.constraint for one in found] == [one.constraint for one in expected]
