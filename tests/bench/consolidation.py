@@ -24,6 +24,10 @@ PEER_MOVED_PER_USD = {100: 24.0, 300: 9.32, 1_000: 8.81}
 """Pods that Karpenter moved for each USD/h that it saved in twenty minutes, in clusters of such a
 size: 606 for 25.24, 562 for 60.27 and 1,315 for 149.21.
 """
+RECORDED = "Karpenter's cluster"
+RECORDED_WAYS = {**WAYS, "eager": "our way, movedWorkloadRespect 0s"}
+PEER_USD_PER_H, PEER_EVICTIONS, PEER_BOUND_USD_PER_H = 22.32, 606, 19.05
+"""Karpenter on that cluster after twenty minutes (tests/data/README.md)."""
 
 
 def looking(size: Size) -> dict[str, Any]:
@@ -103,15 +107,48 @@ def living(size: Size) -> dict[str, Any]:
         ways = [*WAYS] if nodes < max(CLUSTERS) else ["ours"]
         asked = ("tests.bench.living", "--nodes", str(nodes), "--minutes", MINUTES[-1], "--way")
         found[str(nodes)] = {way: client(*asked, way, limit_s=LONG_LIMIT_S) for way in ways}
+    if found:
+        same = ("tests.bench.living", "--recorded", "--at-once", "--minutes", MINUTES[-1], "--way")
+        found[RECORDED] = {way: client(*same, way, limit_s=LONG_LIMIT_S) for way in RECORDED_WAYS}
     return found
 
 
 def read_living(raw: dict[str, Any]) -> Iterator[Figure]:
     """Both ways, beside the bound and the peer."""
     for nodes, ways in raw.items():
+        if nodes == RECORDED:
+            yield from _recorded(ways)
+            continue
         yield from _before(nodes, ways["ours"], ways["ours"]["prices"]["0"])
         for way, one in ways.items():
             yield from _lived(int(nodes), way, one)
+
+
+def _recorded(ways: dict[str, Any]) -> Iterator[Figure]:
+    """The one cluster on which both were measured."""
+    first, after = ways["ours"]["prices"]["0"], f"price after {MINUTES[-1]} minutes"
+    yield Figure(f"{RECORDED}: price before", first, "USD/h")
+    yield Figure(f"{RECORDED}: bound", ways["ours"]["bound_usd_per_h"], "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: bound of its run", PEER_BOUND_USD_PER_H, "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: {after}", PEER_USD_PER_H, "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: evictions", PEER_EVICTIONS, "")
+    for way, one in ways.items():
+        name, last = f"{RECORDED}, {RECORDED_WAYS[way]}", one["prices"][MINUTES[-1]]
+        figures = (
+            (after, last, "USD/h", PEER_USD_PER_H),
+            ("evictions", one["moves"], "", PEER_EVICTIONS),
+            (
+                "moves per USD/h saved",
+                one["moves"] / max(first - last, 1e-9),
+                "",
+                PEER_MOVED_PER_USD[100],
+            ),
+            ("moves per moved pod", one["moves"] / max(one["moved_pods"], 1), "", GOAL_MOVES),
+            ("commands", one["commands"], "", None),
+            ("unplanned machines", one["unplanned_machines"], "", 0.0),
+        )
+        for what, value, unit, goal in figures:
+            yield Figure(f"{name}: {what}", value, unit, goal=goal if way == "ours" else None)
 
 
 def _lived(nodes: int, way: str, one: dict[str, Any]) -> Iterator[Figure]:
@@ -204,8 +241,8 @@ BENCHMARKS = (
         "that found no place. Goals for moves by what they save are what Karpenter took in twenty "
         "minutes, measured once on a real control plane, in other clusters of such a size. The "
         "processor time is that of the whole simulated cluster. The largest cluster goes our way "
-        "alone, to save minutes. The cluster that Karpenter was measured on is not among these, "
-        "as nothing reads its v1 objects yet.",
+        "alone, to save minutes. Karpenter's cluster is a dump of the 103 nodes on which it was "
+        "measured; as in that run, machines and pods start and stop at once there.",
         living,
         read_living,
     ),

@@ -1,6 +1,7 @@
 """Where is consolidation after some minutes of a cluster's life? (a process of its own)
 
 python -m tests.bench.living --nodes 300 --way ours
+python -m tests.bench.living --recorded --way ours
 
 The whole loop in a simulated cluster: machines boot, pods stop and start, and the scheduler spreads
 as kube-scheduler does. ``--way``: ours, the same without steering, or the page's plain way:
@@ -14,11 +15,14 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+from collections.abc import Awaitable, Callable
+from functools import partial
 from random import Random
 from typing import Any
 
 import msgspec
 
+from tests import recorded
 from tests.bench.converging import bounds_of, mix_of, plain
 from tests.bench.gauges import Stopwatch
 from tests.bench.planned import Played, price_of
@@ -29,6 +33,7 @@ from unmoor.lifecycle.effects import Create, Evict, Fact
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import InstanceSpec
+from unmoor.model.instance import InstanceType
 from unmoor.model.node import Node
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import methods
@@ -59,6 +64,7 @@ AT_ONCE = Delays(
 """Machines and pods cost no time: what others were measured with."""
 WAYS: dict[str, dict[str, str]] = {
     "ours": {},
+    "eager": {"unmoor.movedWorkloadRespect": "0s"},
     "unsteered": {"unmoor.steering": "false"},
     "plain": {
         "unmoor.steering": "false",
@@ -133,9 +139,11 @@ async def peopled(mix: Mix, given: dict[str, str], delays: Delays) -> World:
 class Life:
     """A cluster in virtual time with unmoor in it, looked at once a second."""
 
-    def __init__(self, mix: Mix, way: str, delays: Delays) -> None:
-        self._way, self._mix, self._delays = way, mix, delays
-        self._types = {one.name: one for one in ec2_types()}
+    def __init__(
+        self, make: Callable[[], Awaitable[World]], types: tuple[InstanceType, ...]
+    ) -> None:
+        self._make = make
+        self._types = {one.name: one for one in types}
         self.seen = Seen()
         self.store = Store()
         self.prices: dict[str, float] = {}
@@ -147,7 +155,7 @@ class Life:
 
     async def live(self, minutes: int) -> None:
         """From the first look on."""
-        world = await peopled(self._mix, WAYS[self._way], self._delays)
+        world = await self._make()
         async with world:
             informer = Informer(world.api, self.store, world.clock, jitter=Random(0).random)
             following = asyncio.create_task(informer.run(WATCHED))
@@ -222,9 +230,19 @@ def _instance(node: JSON, cluster: str) -> tuple[Ref, JSON]:
 
 def lived(mix: Mix, way: str, minutes: int, delays: Delays) -> dict[str, Any]:
     """What became of the cluster. The bound is that of its pods before anything moves."""
-    bounds = bounds_of(Played(mix).look())
+    life = Life(partial(peopled, mix, WAYS[way], delays), ec2_types())
+    return bounds_of(Played(mix).look()) | _figures(life, way, minutes)
+
+
+def lived_recorded(way: str, minutes: int, delays: Delays) -> dict[str, Any]:
+    """The same for the cluster that Karpenter was measured on."""
+    survey = recorded.consolidating()
+    life = Life(partial(recorded.world_of, survey, WAYS[way], delays), survey.types)
+    return bounds_of(Look(survey.store.freeze(), survey.moment)) | _figures(life, way, minutes)
+
+
+def _figures(life: Life, way: str, minutes: int) -> dict[str, Any]:
     watch = Stopwatch()
-    life = Life(mix, way, delays)
     rows = methods.METHODS
     if way == "plain":
         methods.METHODS = tuple(map(_plainly, rows))
@@ -249,7 +267,7 @@ def lived(mix: Mix, way: str, minutes: int, delays: Delays) -> dict[str, Any]:
         "pending_pod_s": life.pending_pod_s,
         "crashes": seen.crashes[:3],
         "cpu_s": watch.cpu_s,
-    } | bounds
+    }
 
 
 def _plainly(row: methods.Row) -> methods.Row:
@@ -265,12 +283,17 @@ def _proposed(look: Look) -> Proposal:
 def main() -> None:
     """Print the figures as JSON."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("--nodes", type=int, required=True)
+    cluster = parser.add_mutually_exclusive_group(required=True)
+    cluster.add_argument("--nodes", type=int)
+    cluster.add_argument("--recorded", action="store_true")
     parser.add_argument("--minutes", type=int, default=20)
     parser.add_argument("--way", choices=[*WAYS], required=True)
     parser.add_argument("--at-once", action="store_true")
     given = parser.parse_args()
     delays = AT_ONCE if given.at_once else Delays()
+    if given.recorded:
+        print(json.dumps(lived_recorded(given.way, given.minutes, delays)))
+        return
     print(json.dumps(lived(mix_of(given.nodes, 0), given.way, given.minutes, delays)))
 
 

@@ -40,6 +40,14 @@ def offer(given: str = "", *, keeps_rest: bool = False) -> tuple[Offer, str]:
     ``given``: a file, a percentage, or nothing. ``keeps_rest``: what a file does not name has the
     catalogue's price. Raises Failure naming file, place, value and remedy.
     """
+    book = book_of(given, keeps_rest=keeps_rest)
+    idle = book.idle(ec2_types())
+    about = f"{given} prices what is not on sale: {named(idle)}" if idle else ""
+    return Offer(book.applied(ec2_types()), book.full_name), about
+
+
+def book_of(given: str, *, keeps_rest: bool = False) -> PriceBook:
+    """Return the price book alone; parameters and errors as for :func:`offer`."""
     if keeps_rest and (not given or prices.is_percentage(given)):
         raise click.UsageError(
             "--keep-rest is about what a file does not name: give a file with --prices, or leave "
@@ -55,9 +63,7 @@ def offer(given: str = "", *, keeps_rest: bool = False) -> tuple[Offer, str]:
             book = _in_file(given, own if keeps_rest else "")
     except PriceError as error:
         raise Failure(f"--prices: {error}") from None
-    idle = book.idle(ec2_types())
-    about = f"{given} prices what is not on sale: {named(idle)}" if idle else ""
-    return Offer(book.applied(ec2_types()), book.full_name), about
+    return book
 
 
 def _in_file(file: str, rest: str) -> PriceBook:

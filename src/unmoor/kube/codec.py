@@ -156,6 +156,13 @@ class Codec(Generic[T]):
             case _:
                 raise Malformed(f"a watch event of {self._kind} has type {event.type[:40]!r}")
 
+    def one(self, text: bytes) -> T | Broken:
+        """One object outside a list or watch. Never raises."""
+        decoded = self._object(text)
+        if not isinstance(decoded, Broken):
+            self._share(decoded)
+        return decoded
+
     def _object(self, text: bytes) -> T | Broken:
         """One object, with its nulls taken for "nothing there" if need be."""
         try:

@@ -56,7 +56,7 @@ class Part(msgspec.Struct, frozen=True):
 
 def expiration(view: View, machine: Machine, provisioner: Provisioner, moment: Moment) -> Part:
     """Its lifetime is over, counted from the older of machine and node (T118, T119)."""
-    ttl_s = provisioner.spec.ttl_seconds_until_expired
+    ttl_s = lifetime.ttl_s(machine, provisioner)
     since = lifetime.born_at(view, machine)
     if ttl_s is None or since is None:
         return Part(MACHINE_EXPIRED)
@@ -77,6 +77,9 @@ def drift(view: View, machine: Machine, provisioner: Provisioner, moment: Moment
         return Part(MACHINE_DRIFTED)
     if not made_from.is_on(view.settings, machine):
         return Part(MACHINE_DRIFTED, wake_at=wake_at)
+    if provisioner.converted_from and machine.has(MACHINE_DRIFTED):
+        # Karpenter found it, by hashes and cloud answers that we cannot reproduce.
+        return Part(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
     found = drifted.find(view, machine, provisioner)
     asks: tuple[Observe, ...] = ()
     answer = view.instance(machine.provider_id)

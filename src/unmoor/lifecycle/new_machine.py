@@ -156,7 +156,7 @@ def _labels(
         for one in planned.requirements
         if (value := given_value(one)) and not any(one.key in kind.labels for kind in types)
     }
-    return {**chosen, **provisioner.spec.labels, names.PROVISIONER_NAME: provisioner.name}
+    return {**chosen, **provisioner.node_labels}
 
 
 def _annotations(view: View, provisioner: Provisioner, planned: NewMachine) -> dict[str, str]:

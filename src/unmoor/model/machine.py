@@ -159,6 +159,11 @@ class Machine(Object):
         return tuple(name for name in map(str.strip, written) if name)
 
     @property
+    def converted_from(self) -> str:
+        """What its node belongs to in a plan: "NodePool" or "NodeGroup"; "" for a real Machine."""
+        return self.metadata.annotations.get(names.CONVERTED_FROM, "")
+
+    @property
     def managed_by(self) -> str:
         """The cluster whose unmoor runs it; "" makes it someone else's (decisions, "Ours")."""
         return self.metadata.annotations.get(names.MANAGED_BY, "")

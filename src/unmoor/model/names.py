@@ -63,6 +63,7 @@ SYSTEM_NODE_CRITICAL = "system-node-critical"
 
 # Karpenter labels.
 PROVISIONER_NAME = "karpenter.sh/provisioner-name"
+NODE_POOL = "karpenter.sh/nodepool"
 REGISTERED = "karpenter.sh/registered"
 INITIALIZED = "karpenter.sh/initialized"
 CAPACITY_TYPE = "karpenter.sh/capacity-type"
@@ -92,6 +93,23 @@ EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
 
 TERMINATION_FINALIZER = "karpenter.sh/termination"
 """On Node and Machine. Shared with Karpenter: never act on a node whose Machine is not ours."""
+
+# cluster-autoscaler annotations.
+SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
+
+# What v1alpha5 has no field for, on objects converted for a plan (docs/input.md).
+CONVERTED_FROM = "converted.unmoor.dev/from"
+"""On a Provisioner or Machine: one of the next two."""
+FROM_NODE_POOL, FROM_NODE_GROUP = "NodePool", "NodeGroup"
+NODE_LABELS = "converted.unmoor.dev/node-labels"
+"""On a Provisioner: node labels that ``spec.labels`` may not hold, as ``key=value,key=value``."""
+CONSOLIDATE_AFTER = "converted.unmoor.dev/consolidate-after"
+"""On a Provisioner: how long after its last pod event a node may be consolidated; a duration."""
+LAST_POD_EVENT = "converted.unmoor.dev/last-pod-event"
+"""On a Machine: when a pod last came to its node or left it (RFC 3339)."""
+EXPIRE_AFTER = "converted.unmoor.dev/expire-after"
+"""On a Machine: its own lifetime, which overrides its Provisioner's; a duration, or "Never"."""
 
 # Ours.
 MANAGED_BY = "unmoor.dev/managed-by"

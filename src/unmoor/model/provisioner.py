@@ -111,6 +111,18 @@ class Provisioner(Object):
         return self.spec.limits.resources if self.spec.limits is not None else {}
 
     @property
+    def converted_from(self) -> str:
+        """What it stands for in a plan: "NodePool" or "NodeGroup"; "" for a real Provisioner."""
+        return self.metadata.annotations.get(names.CONVERTED_FROM, "")
+
+    @property
+    def node_labels(self) -> dict[str, str]:
+        """The labels of every node that it launches, its own name included."""
+        pairs = self.metadata.annotations.get(names.NODE_LABELS, "").split(",")
+        converted = dict(pair.split("=", 1) for pair in pairs if "=" in pair)
+        return {**converted, **self.spec.labels, names.PROVISIONER_NAME: self.name}
+
+    @property
     def is_aws(self) -> bool:
         """True when its nodes are described in the terms of the AWS provider."""
         if self.spec.provider is not None:
@@ -121,7 +133,7 @@ class Provisioner(Object):
     @property
     def requirements(self) -> tuple[NodeSelectorRequirement, ...]:
         """What its nodes must be: as written, completed by the provider's defaults (R28)."""
-        if not self.is_aws:
+        if not self.is_aws or self.converted_from:
             return self.spec.requirements
         return with_aws_defaults(self.spec.requirements, self.spec.labels)
 
@@ -138,9 +150,8 @@ def requirements_of(provisioner: Provisioner) -> Requirements:
     Raises RequirementError when one means nothing; an object without errors in :func:`validate`
     never does.
     """
-    labels = {**provisioner.spec.labels, names.PROVISIONER_NAME: provisioner.name}
     written = Requirements.from_api(provisioner.requirements)
-    return written.intersection(Requirements.from_labels(labels))
+    return written.intersection(Requirements.from_labels(provisioner.node_labels))
 
 
 def with_aws_defaults(

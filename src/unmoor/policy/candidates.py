@@ -26,7 +26,7 @@ from unmoor.model.moment import Moment, later, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy import backoff, drain, nomination, ownership, pause, pods
+from unmoor.policy import backoff, drain, nomination, ownership, pause, pods, protection
 from unmoor.policy.command import Candidate, Found, Judged
 from unmoor.policy.roster import Roster
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -138,11 +138,11 @@ def _is_out(
 
 
 def _protecting(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
-    if names.DO_NOT_DISRUPT in node.metadata.annotations:
-        message = f'it carries the annotation "{names.DO_NOT_DISRUPT}"; remove it to allow this'
+    if annotation := protection.of_node(node, machine):
+        message = f'it carries the annotation "{annotation}"; remove it to allow this'
         yield _blocked(node, machine, method, Reason.DO_NOT_DISRUPT, message)
     for label in REQUIRED_LABELS:
-        if label not in node.metadata.labels:
+        if label not in node.metadata.labels and not machine.converted_from:
             message = f'the required label "{label}" is absent'
             yield _blocked(node, machine, method, Reason.LABEL_MISSING, message)
 
@@ -223,11 +223,10 @@ def _blocking_pods(roster: Roster, candidate: Candidate, method: Method) -> Iter
         yield _blocked(node, machine, method, Reason.UNREADABLE_POD, message)
     blocking = pods.blocking(candidate.pods, roster.moment, _patience(view))
     yield from islice(_budgets_of(roster, candidate, blocking, method), TOLD_MAX)
-    kept = [pod for pod in blocking if pod.is_do_not_evict]
-    for pod in kept[:TOLD_MAX]:
+    for kept in islice(protection.of_pods(view, candidate, blocking, roster.moment), TOLD_MAX):
         message = (
-            f"pod {pod.namespace}/{pod.name} carries the annotation "
-            f'"{names.DO_NOT_EVICT}"; remove it to allow this'
+            f"pod {kept.pod.namespace}/{kept.pod.name} carries the annotation "
+            f'"{kept.annotation}"; {kept.remedy}'
         )
         yield _blocked(node, machine, method, Reason.DO_NOT_EVICT, message)
 

@@ -29,6 +29,7 @@ from unmoor.policy import (
     disruption_cost,
     multi_node,
     nomination,
+    protection,
     second_thoughts,
 )
 from unmoor.policy.command import (
@@ -54,7 +55,6 @@ YOUNG = "its pods would fit onto a node that is not initialized yet"
 
 def wants(candidate: Candidate, moment: Moment) -> Verdict:
     """Say whether the node may be consolidated at all; whether it pays is found out together."""
-    del moment
     node, provisioner = candidate.node, candidate.provisioner
     if not provisioner.is_consolidation_enabled:
         message = f"provisioner {provisioner.name} does not set consolidation.enabled"
@@ -62,6 +62,8 @@ def wants(candidate: Candidate, moment: Moment) -> Verdict:
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
         message = f'it carries the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow this'
         return _told(candidate, Refused(Reason.DO_NOT_CONSOLIDATE, message))
+    if (waiting := protection.consolidate_after(candidate, METHOD, moment)) is not None:
+        return waiting
     message = f"node {node.name} may be consolidated"
     return wanted(candidate, Method.CONSOLIDATION, Reason.UNDERUTILIZED, message)
 

@@ -17,6 +17,7 @@ from unmoor.model import names
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.settings import FEWEST_PODS, LEAST_COST
+from unmoor.policy import lifetime
 from unmoor.policy.command import Candidate
 
 Key: TypeAlias = tuple[float, float, float]
@@ -35,7 +36,7 @@ def eviction_cost(pod: Pod) -> float:
 
 def lifetime_left(candidate: Candidate, moment: Moment) -> float:
     """Return the share of its lifetime that a node has before it; 1 when it does not expire."""
-    ttl_s = candidate.provisioner.spec.ttl_seconds_until_expired
+    ttl_s = lifetime.ttl_s(candidate.machine, candidate.provisioner)
     if ttl_s is None:
         return 1.0
     if ttl_s <= 0:

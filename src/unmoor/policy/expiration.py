@@ -11,7 +11,7 @@ from __future__ import annotations
 from unmoor.model import names
 from unmoor.model.machine import MACHINE_EXPIRED
 from unmoor.model.moment import Moment
-from unmoor.policy import budgets, graceful
+from unmoor.policy import budgets, graceful, lifetime
 from unmoor.policy.command import Candidate, Proposal, refused, wanted
 from unmoor.policy.graceful import Way
 from unmoor.policy.look import Look
@@ -49,4 +49,4 @@ def wants(candidate: Candidate, moment: Moment) -> Verdict:
 
 
 def _ttl_s(candidate: Candidate) -> int | None:
-    return candidate.provisioner.spec.ttl_seconds_until_expired
+    return lifetime.ttl_s(candidate.machine, candidate.provisioner)

@@ -50,6 +50,8 @@ def is_on(settings: Settings, machine: Machine) -> bool:
     """R15: the gate; unset, drift is on for the machines that unmoor itself launched."""
     if settings.drift_enabled is not None:
         return settings.drift_enabled
+    if machine.converted_from == names.FROM_NODE_POOL:
+        return True  # v1 has no gate
     return names.LAUNCH_ATTEMPT in machine.metadata.annotations and not machine.linked_to
 
 

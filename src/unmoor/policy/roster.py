@@ -24,7 +24,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.snapshot import View
 from unmoor.model.validation import FieldError
-from unmoor.policy import drain, observing, ownership, pods
+from unmoor.policy import drain, observing, ownership, pods, protection
 from unmoor.policy.command import Candidate
 from unmoor.policy.verdict import Method, Verdict
 
@@ -126,7 +126,7 @@ class Roster:
         return _Entry(
             pods=there,
             counted=pods.counted(there, self.moment, self._patience),
-            is_timeless=not any(pod.is_deleting for pod in there),
+            is_timeless=not any(pod.is_deleting or protection.is_timed(pod) for pod in there),
             namespaces=frozenset(pod.namespace for pod in there),
             blocking={},
         )

@@ -1,0 +1,126 @@
+"""A cluster without Karpenter's objects: a made-up Provisioner for each node group.
+
+A group consolidates, and launches only what it has: its instance types, zones and capacity types,
+with the labels that all its nodes share and the taints that any of them has.
+
+Must not: adopt control-plane or serverless nodes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from unmoor.app.survey import adoption
+from unmoor.app.survey.inventory import uid_for, with_meta
+from unmoor.model import kinds, names
+from unmoor.model.base import ObjectMeta
+from unmoor.model.machine import TemplateRef
+from unmoor.model.node import Node
+from unmoor.model.provisioner import Consolidation, Provisioner, ProvisionerSpec
+from unmoor.model.requirement import IN, NodeSelectorRequirement
+from unmoor.model.taint import Taint
+from unmoor.runtime.store import Store
+
+GROUP_LABELS = (
+    names.NODE_POOL,
+    names.PROVISIONER_NAME,
+    "eks.amazonaws.com/nodegroup",
+    "alpha.eksctl.io/nodegroup-name",
+    "cloud.google.com/gke-nodepool",
+    "kubernetes.azure.com/agentpool",
+    "agentpool",
+    "kops.k8s.io/instancegroup",
+    "doks.digitalocean.com/node-pool",
+    "hcloud/node-group",
+    names.INSTANCE_TYPE,
+)
+"""The first of these that a node has names its group."""
+UNGROUPED = "ungrouped"
+SPOT_LABELS = {
+    "eks.amazonaws.com/capacityType": "SPOT",
+    "cloud.google.com/gke-spot": "true",
+    "cloud.google.com/gke-preemptible": "true",
+    "kubernetes.azure.com/scalesetpriority": "spot",
+    "node-role.kubernetes.io/spot-worker": "true",
+    "node.kubernetes.io/lifecycle": "spot",
+}
+SERVERLESS_LABELS = {"eks.amazonaws.com/compute-type": "fargate", "type": "virtual-kubelet"}
+CONTROL_PLANE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
+_REQUIRED = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
+_NOT_INHERITED = {
+    *_REQUIRED,
+    *names.LABEL_ALIASES,
+    names.HOSTNAME,
+    names.INITIALIZED,
+    names.REGISTERED,
+}
+_TRANSIENT_TAINTS = (
+    "node.kubernetes.io/",
+    names.UNINITIALIZED,
+    "DeletionCandidateOfClusterAutoscaler",
+    *adoption.DISRUPTION_TAINTS,
+)
+
+
+def with_standard_labels(node: Node) -> Node:
+    """Add the capacity type, and the stable names of deprecated labels, where they are missing."""
+    labels = node.metadata.labels
+    added = {new: labels[old] for old, new in names.LABEL_ALIASES.items() if old in labels}
+    is_spot = not labels.items().isdisjoint(SPOT_LABELS.items())
+    added[names.CAPACITY_TYPE] = names.SPOT if is_spot else names.ON_DEMAND
+    return with_meta(node, labels=added | labels)
+
+
+def convert(store: Store) -> int:
+    """Adopt every worker node; return the number of groups."""
+    groups: dict[str, list[Node]] = {}
+    for node in filter(_is_worker, store.sorted(kinds.NODES)):
+        said = next(filter(None, map(node.metadata.labels.get, GROUP_LABELS)), "")
+        name = re.sub(r"[^a-z0-9]+", "-", said.lower()).strip("-") or UNGROUPED
+        groups.setdefault(name, []).append(node)
+    for name, nodes in groups.items():
+        provisioner = _provisioner(name, nodes)
+        adoption.put(store, provisioner)
+        for node in nodes:
+            up = dict.fromkeys((names.REGISTERED, names.INITIALIZED), names.TRUE)
+            adoption.adopt_node(
+                store, with_meta(node, labels=node.metadata.labels | up), provisioner
+            )
+    return len(groups)
+
+
+def _is_worker(node: Node) -> bool:
+    labels = node.metadata.labels
+    is_machine = labels.items().isdisjoint(SERVERLESS_LABELS.items())
+    return is_machine and labels.keys().isdisjoint(CONTROL_PLANE_LABELS)
+
+
+def _provisioner(name: str, nodes: Sequence[Node]) -> Provisioner:
+    every = [node.metadata.labels for node in nodes]
+    shared = {
+        key: value
+        for key, value in every[0].items()
+        if key not in _NOT_INHERITED and all(labels.get(key) == value for labels in every)
+    }
+    taints = {
+        one.identity: Taint(key=one.key, value=one.value, effect=one.effect)
+        for node in nodes
+        for one in node.spec.taints
+        if not one.key.startswith(_TRANSIENT_TAINTS)
+    }
+    values = {key: sorted({labels.get(key, "unknown") for labels in every}) for key in _REQUIRED}
+    made = Provisioner(
+        metadata=ObjectMeta(
+            name=name,
+            uid=uid_for("Provisioner", name),
+            annotations={names.CONVERTED_FROM: names.FROM_NODE_GROUP},
+        ),
+        spec=ProvisionerSpec(
+            taints=tuple(taints.values()),
+            requirements=tuple(NodeSelectorRequirement(k, IN, tuple(v)) for k, v in values.items()),
+            provider_ref=TemplateRef(name=name, kind=names.FROM_NODE_GROUP),
+            consolidation=Consolidation(enabled=True),
+        ),
+    )
+    return adoption.with_node_labels(made, shared)

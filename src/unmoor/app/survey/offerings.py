@@ -1,0 +1,175 @@
+"""Which instance types does a plan choose from, and at what prices?
+
+For a cluster that unmoor runs: those of ``unmoor run``. For any other, the catalogue is moved to
+the cluster's zones, and the nodes add their own types, labels and allocatable resources.
+
+Must not: invent a price.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.app import price_books
+from unmoor.app.price_books import Offer
+from unmoor.app.survey import type_file
+from unmoor.cloud.catalogue import ec2_types
+from unmoor.engine.places import capacity_of
+from unmoor.model import names, resources
+from unmoor.model.instance import InstanceType, Offering
+from unmoor.model.node import Node
+from unmoor.model.prices import CAPACITY_TYPES, PriceBook
+from unmoor.model.quantity import QuantityError
+from unmoor.model.wording import counted, named
+
+UNKNOWN = "unknown"
+_OF_FAMILY = ("/instance-hypervisor", "/instance-cpu-manufacturer", "-in-transit-supported")
+"""Labels that the catalogue lacks and that all virtual sizes of a family share."""
+
+
+class Prices:
+    """What ``--prices`` says; read before the cluster, so that a mistake shows at once."""
+
+    def __init__(self, given: str = "", *, keeps_rest: bool = False) -> None:
+        """``given``: a list of instance types, or as for ``price_books.offer``. Raises Failure."""
+        self._types = (type_file.read(given) if given else None) or ()
+        self._has_catalogue = keeps_rest or not self._types
+        self._book: PriceBook = (
+            price_books.book_of("")
+            if self._types
+            else price_books.book_of(given, keeps_rest=keeps_rest)
+        )
+
+    def offer(self, nodes: Sequence[Node], *, is_ours: bool) -> tuple[Offer, list[str]]:
+        """Return what is on sale for a cluster with these nodes, and notes about the prices."""
+        base = ec2_types() if self._has_catalogue else ()
+        if not is_ours:
+            base = _for_cluster(base, nodes)
+        by_name = {one.name: one for one in (*self._book.applied(base), *self._types)}
+        types = tuple(by_name[name] for name in sorted(by_name))
+        if not is_ours:
+            types = tuple(_labelled(types, nodes))
+        books = [one.price_book for one in self._types[:1]]
+        books += [self._book.full_name] if self._has_catalogue else []
+        unpriced = [node for node in nodes if not _is_priced(node, by_name)]
+        notes = list(self._notes(types, nodes, unpriced))
+        is_unknown = bool(nodes) and len(unpriced) == len(nodes)
+        return Offer(types, UNKNOWN if is_unknown else ", the rest ".join(books)), notes
+
+    def _notes(
+        self, types: Sequence[InstanceType], nodes: Sequence[Node], unpriced: Sequence[Node]
+    ) -> Iterator[str]:
+        if unpriced:
+            which = named(_values(unpriced, names.INSTANCE_TYPE)) or "no instance type label"
+            yield (
+                f"the price of {counted(len(unpriced), 'node')} is unknown ({which}) and in no "
+                "sum: give --prices FILE"
+            )
+        if self._book.listed and (idle := self._book.idle(types)):
+            yield f"{self._book.name} prices what is not on sale: {named(idle)}"
+        if self._has_catalogue and self._book.rest and len(unpriced) < len(nodes):
+            home = ec2_types()[0].labels[names.REGION]
+            if away := tuple(one for one in _values(nodes, names.REGION) if one != home):
+                yield f"catalogue prices are those of {home}, not of {named(away)}"
+
+
+def _values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
+    return tuple(sorted({node.metadata.labels.get(label, "") for node in nodes} - {""}))
+
+
+def _is_priced(node: Node, types: dict[str, InstanceType]) -> bool:
+    labels = node.metadata.labels
+    kind = types.get(labels.get(names.INSTANCE_TYPE, ""))
+    where = (labels.get(names.ZONE), labels.get(names.CAPACITY_TYPE))
+    sold = kind.offerings if kind is not None else ()
+    return any(one.price_usd_per_h for one in sold if (one.zone, one.capacity_type) == where)
+
+
+def _by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
+    found: dict[str, list[Node]] = {}
+    for node in nodes:
+        if name := node.metadata.labels.get(names.INSTANCE_TYPE):
+            found.setdefault(name, []).append(node)
+    return found
+
+
+def _for_cluster(
+    catalogue: Sequence[InstanceType], nodes: Sequence[Node]
+) -> tuple[InstanceType, ...]:
+    seen, zones = _by_type(nodes), _values(nodes, names.ZONE)
+    is_ec2 = any(one.name in seen for one in catalogue) or all(
+        node.provider_id.startswith("aws:") for node in nodes
+    )
+    types = {one.name: _in_zones(one, zones) for one in catalogue if is_ec2}
+    for name, those in seen.items():
+        labels = those[0].metadata.labels
+        arch = labels.get(names.ARCH, "amd64")
+        known = types.get(name) or InstanceType(
+            name=name,
+            arch=arch,
+            capacity=capacity_of(those[0], None),
+            allocatable={},
+            offerings=tuple(
+                Offering(zone=z, capacity_type=c) for z in zones for c in CAPACITY_TYPES
+            ),
+            labels={
+                names.INSTANCE_TYPE: name,
+                names.ARCH: arch,
+                names.OS: labels.get(names.OS, "linux"),
+            },
+        )
+        types[name] = replace(known, allocatable=_least_allocatable(those) or known.allocatable)
+    return tuple(types.values())
+
+
+def _in_zones(one: InstanceType, zones: Sequence[str]) -> InstanceType:
+    """A zone that the catalogue lacks gets the highest price of any that it has."""
+    rising = sorted(one.offerings, key=lambda sold: sold.price_usd_per_h or 0.0)
+    dearest = {sold.capacity_type: sold for sold in rising}
+    own = {(sold.zone, sold.capacity_type): sold for sold in rising}
+    offerings = tuple(
+        own.get((zone, kind)) or replace(dearest[kind], zone=zone)
+        for zone in zones
+        for kind in sorted(dearest)
+    )
+    return replace(one, offerings=offerings or one.offerings)
+
+
+def _least_allocatable(nodes: Sequence[Node]) -> dict[str, int]:
+    least: dict[str, int] = {}
+    for node in nodes:
+        try:
+            amounts = resources.parse_resources(node.status.allocatable)
+        except QuantityError:
+            continue
+        least |= {name: min(one, least.get(name, one)) for name, one in amounts.items() if one > 0}
+    return least
+
+
+def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[InstanceType]:
+    """Karpenter's providers describe a type by labels ``karpenter.*/instance-*`` on its nodes."""
+    seen = {
+        name: {
+            key: value
+            for key, value in max((node.metadata.labels for node in those), key=len).items()
+            if key.startswith("karpenter.") and "/instance-" in key
+        }
+        for name, those in _by_type(nodes).items()
+    }
+    cpu_keys = sorted(
+        {key for one in seen.values() for key in one if key.endswith("/instance-cpu")}
+    )
+    families = {
+        name.partition(".")[0]: {key: one[key] for key in one if key.endswith(_OF_FAMILY)}
+        for name, one in seen.items()
+        if one and "metal" not in name
+    }
+    regions = _values(nodes, names.REGION)
+    region = {names.REGION: regions[0]} if regions else {}
+    for kind in types:
+        labels = dict.fromkeys(cpu_keys, str(kind.capacity.get(resources.CPU, 0) // 1000))
+        if "metal" not in kind.name:
+            labels |= families.get(kind.name.partition(".")[0], {})
+        yield replace(kind, labels=labels | seen.get(kind.name, {}) | kind.labels | region)

@@ -1,0 +1,126 @@
+"""The fields that plans read of NodePool, NodeClaim and EC2NodeClass, v1 and v1beta1 (spec 1.7).
+
+Must not: convert them (``karpenter``).
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import field
+
+from unmoor.model.base import Object, Struct
+from unmoor.model.kinds import Resource
+from unmoor.model.kubelet import KubeletConfiguration
+from unmoor.model.machine import MachineStatus, ResourceRequirements, TemplateRef
+from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP
+from unmoor.model.node_template import AWSNodeTemplateSpec, AWSNodeTemplateStatus
+from unmoor.model.requirement import NodeSelectorRequirement
+from unmoor.model.taint import Taint
+from unmoor.model.workload import TemplateMeta
+
+VERSIONS = ("v1", "v1beta1")
+
+
+class FlexibleRequirement(NodeSelectorRequirement):
+    """A requirement, and how many values a launch must be able to choose from."""
+
+    min_values: int | None = None
+
+
+class NodeClaimSpec(Struct):
+    """Of a NodeClaim, and of a NodePool's template. ``kubelet``: v1beta1 only."""
+
+    taints: tuple[Taint, ...] = ()
+    startup_taints: tuple[Taint, ...] = ()
+    requirements: tuple[FlexibleRequirement, ...] = ()
+    resources: ResourceRequirements = ResourceRequirements()
+    kubelet: KubeletConfiguration | None = None
+    node_class_ref: TemplateRef = TemplateRef()
+    expire_after: str = ""
+    termination_grace_period: str = ""
+
+
+class NodeClaimStatus(MachineStatus):
+    """A Machine's status, with shorter condition types."""
+
+    last_pod_event_time: datetime | None = None
+
+
+class NodeClaim(Object):
+    """The successor of Machine."""
+
+    spec: NodeClaimSpec = NodeClaimSpec()
+    status: NodeClaimStatus = NodeClaimStatus()
+
+
+class NodeClaimTemplate(Struct):
+    """What a NodePool's nodes are made from."""
+
+    metadata: TemplateMeta = TemplateMeta()
+    spec: NodeClaimSpec = NodeClaimSpec()
+
+
+class NodePoolBudget(Struct):
+    """How many nodes may be disrupted at once; ``policy.budgets`` validates it."""
+
+    nodes: str | int | None = None
+    schedule: str | None = None
+    duration: str | None = None
+    reasons: tuple[str, ...] | None = None
+
+
+class NodePoolDisruption(Struct):
+    """With the API's defaults. ``expire_after``: v1beta1 has it here, v1 in the template."""
+
+    consolidation_policy: str = "WhenEmptyOrUnderutilized"
+    consolidate_after: str = "0s"
+    expire_after: str = "720h"
+    budgets: tuple[NodePoolBudget, ...] = (NodePoolBudget("10%"),)
+
+
+class NodePoolSpec(Struct):
+    """``replicas`` makes it a static pool."""
+
+    template: NodeClaimTemplate = NodeClaimTemplate()
+    disruption: NodePoolDisruption = NodePoolDisruption()
+    limits: dict[str, str | int | float] = {}
+    weight: int | None = None
+    replicas: int | None = None
+
+
+class NodePool(Object):
+    """The successor of Provisioner."""
+
+    spec: NodePoolSpec = NodePoolSpec()
+
+
+class SelectorTerm(Struct):
+    """One alternative of a selector; ``alias`` is ``family@version`` of an image."""
+
+    tags: dict[str, str] = field(default_factory=dict)
+    id: str = ""
+    name: str = ""
+    alias: str = ""
+
+
+class EC2NodeClassSpec(AWSNodeTemplateSpec):
+    """An AWSNodeTemplate's fields, with terms in place of selectors."""
+
+    subnet_selector_terms: tuple[SelectorTerm, ...] = ()
+    security_group_selector_terms: tuple[SelectorTerm, ...] = ()
+    ami_selector_terms: tuple[SelectorTerm, ...] = ()
+    kubelet: KubeletConfiguration | None = None
+
+
+class EC2NodeClass(Object):
+    """The successor of AWSNodeTemplate."""
+
+    spec: EC2NodeClassSpec = EC2NodeClassSpec()
+    status: AWSNodeTemplateStatus = AWSNodeTemplateStatus()
+
+
+NODE_POOLS = Resource("NodePool", "nodepools", KARPENTER_GROUP, "v1", False, NodePool)
+NODE_CLAIMS = Resource("NodeClaim", "nodeclaims", KARPENTER_GROUP, "v1", False, NodeClaim)
+NODE_CLASSES = Resource("EC2NodeClass", "ec2nodeclasses", AWS_GROUP, "v1", False, EC2NodeClass)
+RESOURCES = (NODE_POOLS, NODE_CLAIMS, NODE_CLASSES)
