@@ -57,6 +57,7 @@ class Row(msgspec.Struct, frozen=True):
     both on fresh state; that the pods still fit is looked at anyway. ``pays`` looks once more when
     replacements are up and some nodes have been left out. ``quiet_s``: from the cordon to the first
     of these looks, at least. ``is_for_price``: what it replaces does not come back so soon.
+    ``is_roll``: it renews nodes whatever that costs, which a plan shows as a roll.
     """
 
     method: Method
@@ -67,11 +68,18 @@ class Row(msgspec.Struct, frozen=True):
     pays: Holds | None = None
     quiet_s: Callable[[Cadence], float] = _quiet_s
     is_for_price: bool = False
+    is_roll: bool = False
 
 
 METHODS: tuple[Row, ...] = (
-    Row(Method.EXPIRATION, expiration.propose, expiration.wants, lambda _: budgets.EXPIRED),
-    Row(Method.DRIFT, drift.propose, drift.wants, lambda _: budgets.DRIFTED),
+    Row(
+        Method.EXPIRATION,
+        expiration.propose,
+        expiration.wants,
+        lambda _: budgets.EXPIRED,
+        is_roll=True,
+    ),
+    Row(Method.DRIFT, drift.propose, drift.wants, lambda _: budgets.DRIFTED, is_roll=True),
     Row(Method.EMPTINESS, emptiness.propose, emptiness.wants, lambda _: budgets.EMPTY),
     Row(
         Method.CONSOLIDATION,

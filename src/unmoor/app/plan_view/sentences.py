@@ -1,0 +1,230 @@
+"""What is said about a plan? The same words in the terminal and on the page.
+
+Commands are numbered from 1 here. The strings are plain text and may hold anything that the input
+held: whoever shows them escapes them.
+
+Must not: lay anything out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import UTC
+
+from unmoor.lifecycle.planning import document
+from unmoor.lifecycle.planning.document import HOURS_PER_MONTH, Command, Plan
+from unmoor.model.wording import counted, named
+from unmoor.policy.methods import METHODS
+from unmoor.policy.verdict import Reason
+
+Row = tuple[str, str]
+"""A label and its text."""
+
+ESTIMATES = (
+    "Commands after the first are estimates: the cluster's own scheduler places the moved pods."
+)
+UNSAFE = (
+    "NOT SAFE TO ACT ON: the input lacks something that could forbid these commands,"
+    " so every saving is unverified."
+)
+ROLLS = {row.method: f"{row.method.capitalize()} roll" for row in METHODS if row.is_roll}
+ROUTINE = {Reason.NOT_CONFIGURED, Reason.NOT_EMPTY, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED}
+"""Reasons that only say that a method has nothing to do with a node."""
+BOUNDS = {"linear-program": "a linear program", "resources": "the plain resource bound"}
+SAVES = re.compile(r", saves \S+ USD/h")
+"""The saving in a command's reason; it has a row of its own, which says how sure it is."""
+CENTS_BELOW_USD = 10
+
+
+def some(names: Sequence[str], limit: int | None) -> str:
+    """Join the first ``limit`` names, or all of them for None, and count the rest."""
+    shown = names[:limit]
+    more = len(names) - len(shown)
+    return ", ".join(shown) + (f" and {more:,} more" if more else "")
+
+
+def monthly(usd: float) -> str:
+    """Write a monthly amount in whole dollars, a small one with cents."""
+    return f"{usd:,.{2 if 0 < usd < CENTS_BELOW_USD else 0}f} USD a month"
+
+
+def roughly(seconds: int) -> str:
+    """Write a duration no more exactly than a plan knows it."""
+    hours, minutes = divmod(max(1, round(seconds / 60)), 60)
+    days, hours = divmod(hours, 24)
+    parts = [(days, "d"), (hours, "h"), (0 if days else minutes, "min")]
+    return "about " + " ".join(f"{number} {unit}" for number, unit in parts if number)
+
+
+def title(plan: Plan) -> str:
+    """Say which cluster the plan is for, and at which moment."""
+    return (
+        f"Plan for {plan.source or 'the cluster'} at {plan.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+    )
+
+
+def saving(plan: Plan, usd_per_h: float | None) -> str:
+    """Say what a change of price comes to; a negative saving is a cost."""
+    if usd_per_h is None:
+        return "saving unknown (no price)"
+    if not round(usd_per_h, 5):
+        return "no change in price"
+    amount = f"{monthly(abs(usd_per_h) * HOURS_PER_MONTH)} ({abs(usd_per_h):,.4f} USD/h)"
+    if usd_per_h < 0:
+        return f"costs an extra {amount}"
+    return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
+
+
+def headline(plan: Plan) -> str:
+    """Give the whole plan in one sentence."""
+    before, after = plan.before, plan.after
+    if not plan.commands:
+        return f"No command: the cluster keeps its {counted(before.nodes, 'node')}."
+    known = [one.saving_per_hour for one in plan.commands if one.saving_per_hour is not None]
+    text = saving(plan, sum(known) if known else None)
+    if known and len(known) < len(plan.commands):
+        text += f", not counting {counted(len(plan.commands) - len(known), 'command')} of no price"
+    estimate = " (estimate)" * any(one.is_estimate for one in plan.commands)
+    nodes = f"from {before.nodes:,} to {counted(after.nodes, 'node')}"
+    return f"{counted(len(plan.commands), 'command')}, {nodes}{estimate}: {text}."
+
+
+def answers(plan: Plan) -> list[Row]:
+    """Answer what people ask first: what goes, what rolls, and what stands in the way."""
+    rows = [("What if", "; ".join(plan.what_if))] if plan.what_if else []
+    if plan.commands:
+        first = plan.commands[0]
+        moves = sum(len(one.moves) for one in plan.commands)
+        risks = sum(len(one.risks) for one in plan.commands)
+        effort = f"{counted(moves, 'pod move')}, {counted(risks, 'risk note')}"
+        rows.append(("Goes first", f"{named(first.nodes)} ({first.method})"))
+        rows.append(("Takes", f"{roughly(_span_s(plan.commands))}, {effort}"))
+    for label, commands in rolls(plan).items():
+        nodes = tuple(name for one in commands for name in one.nodes)
+        size = f"{counted(len(nodes), 'node')} in {roughly(_span_s(commands))}"
+        rows.append((label, f"{size}, in this order: {named(nodes)}"))
+    if plan.blockers and (top := ranked(plan)[0]).saving_per_month:
+        rows.append(("To save more", f"lift {top.kind} {top.name}: {worth(plan, top)}"))
+    rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
+    return rows
+
+
+def rolls(plan: Plan) -> dict[str, list[Command]]:
+    """Group the commands that renew nodes, in their order, under what the roll is called."""
+    found = {
+        label: [one for one in plan.commands if one.method == method]
+        for method, label in ROLLS.items()
+    }
+    return {label: commands for label, commands in found.items() if commands}
+
+
+def _span_s(commands: Sequence[Command]) -> int:
+    end_s = max(one.start_seconds + one.duration_seconds for one in commands)
+    return end_s - min(one.start_seconds for one in commands)
+
+
+def cautions(plan: Plan) -> list[str]:
+    """List what a reader must know before believing the headline."""
+    found = [] if plan.is_safe else [UNSAFE]
+    if plan.controller != "unmoor":
+        found.append(f"This predicts unmoor, not what runs the cluster now ({plan.controller}).")
+    if unpriced := plan.before.unpriced_nodes:
+        found.append(
+            f"Price unknown for {unpriced:,} of {counted(plan.before.nodes, 'node')}:"
+            " totals leave them out. Give a price book with --prices FILE."
+        )
+    return found
+
+
+def bound(plan: Plan) -> str:
+    """Say how the lower bound was found, and how far above it the plan ends."""
+    if plan.bound is None:
+        return f"There is no lower bound. Prices: {plan.prices}."
+    least = plan.bound.price_per_hour * HOURS_PER_MONTH
+    text = f"Lower bound: {monthly(least)}, by {BOUNDS.get(plan.bound.how, plan.bound.how)}."
+    if (after := plan.after.price_per_month) is not None and after >= least:
+        text += f" The plan ends {monthly(after - least)} above it."
+    if note := plan.bound.note.rstrip("."):
+        text += f" {note[0].upper()}{note[1:]}."
+    return f"{text} Prices: {plan.prices}."
+
+
+def action(command: Command) -> str:
+    """Say what a command does, without names."""
+    nodes, new = counted(len(command.nodes), "node"), len(command.replacements)
+    what = f"replace {nodes} with {new:,}" if new else f"delete {nodes}"
+    return f"{command.method}: {what}{' (estimate)' * command.is_estimate}"
+
+
+def start(command: Command) -> str:
+    """Say when a command starts."""
+    return f"after {roughly(command.start_seconds)}" if command.start_seconds else "now"
+
+
+def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
+    """Tell all about a command, with at most ``limit`` entries in each list; None for all."""
+    rows = [
+        ("nodes", some(command.nodes, limit and limit * 4)),
+        ("why", SAVES.sub("", command.reason)),
+        ("price", saving(plan, command.saving_per_hour)),
+    ]
+    lists = {
+        "launches": [_replacement(one, limit) for one in command.replacements],
+        "moves": [f"{one.pod} -> {one.to}" for one in command.moves],
+        "budgets": [_budget(one) for one in command.budgets],
+        "risks": [_risk(one) for one in command.risks],
+    }
+    for label, texts in lists.items():
+        shown = texts[:limit]
+        rows += [("" if number else label, text) for number, text in enumerate(shown)]
+        if more := len(texts) - len(shown):
+            kinds = sorted({one.kind for one in command.risks[limit:] if label == "risks"})
+            rows.append(("", f"and {more:,} more" + (f": {', '.join(kinds)}" if kinds else "")))
+    cost = f"{counted(len(command.moves), 'pod')}, disruption cost {command.disruption_cost:,.1f}"
+    time = f"starts {start(command)}, takes {roughly(command.duration_seconds)}"
+    return [*rows, ("disrupts", cost), ("time", time)]
+
+
+def _replacement(one: document.Replacement, limit: int | None) -> str:
+    price = "price unknown" if one.price_per_hour is None else f"{one.price_per_hour:.4f} USD/h"
+    facts = ", ".join(filter(None, (*one.instance_types[:1], one.capacity_type, one.zone, price)))
+    others = some(one.instance_types[1:], limit)
+    return f"{one.name}: {facts}" + (f" (or {others})" if others else "")
+
+
+def _budget(one: document.BudgetUse) -> str:
+    turns = ", so in turns" * (one.used > one.allowed > 0)
+    return f"{one.kind} {one.name}: uses {one.used:,}, allows {one.allowed:,} at once{turns}"
+
+
+def _risk(one: document.Risk) -> str:
+    return f"{one.kind}: " + (one.message if one.pod in one.message else f"{one.pod} {one.message}")
+
+
+def ranked(plan: Plan) -> list[document.Blocker]:
+    """Order the blockers by what lifting each would save; ties keep the plan's order."""
+    return sorted(plan.blockers, key=lambda one: -(one.saving_per_month or 0))
+
+
+def worth(plan: Plan, blocker: document.Blocker) -> str:
+    """Say what lifting this blocker alone would save on top of the plan."""
+    if blocker.saving_per_month is None:
+        return "saving unknown (no price)"
+    if blocker.saving_per_month <= 0:
+        return "no saving by itself"
+    amount = f"{'' if blocker.is_simulated else 'at most '}{monthly(blocker.saving_per_month)}"
+    return amount if plan.is_safe else f"{amount}, unverified"
+
+
+def why_stays(node: document.Node) -> Row:
+    """Choose the reason and message that best tell why a node is left at the end."""
+    telling = [one for one in node.stays if one.reason not in ROUTINE] or node.stays[-1:]
+    if not telling:
+        return "not-reached", "the plan ended before it decided on this node"
+    return telling[0].reason, telling[0].message
+
+
+def left_out(one: document.LeftOut) -> str:
+    """Say which part of the input was not used, and why."""
+    return ": ".join(filter(None, (one.file, one.position, one.object, one.problem)))
