@@ -6,14 +6,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from unmoor.app import loading
-from unmoor.app.survey import Options, Survey, adoption, export, from_files
-from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.app.replay.world import Restored
+from unmoor.app.survey import Options, Survey, adoption, from_files
 from unmoor.model import kinds
 from unmoor.model.provisioner import Consolidation
-from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
-from unmoor.sim.apiserver import ROOMY
-from unmoor.sim.manifests import settings
 from unmoor.sim.world import Delays, World
 
 DUMP = Path(__file__).parent / "data" / "karpenter-n100.json.gz"
@@ -31,15 +27,4 @@ def consolidating() -> Survey:
 
 async def world_of(survey: Survey, given: dict[str, str], delays: Delays) -> World:
     """A world with a surveyed cluster in it, and these settings."""
-    world = World(
-        1,
-        cloud=lambda api: SimulatedCloud(api, survey.types),
-        types={one.name: one for one in survey.types},
-        manners=ROOMY,
-        delays=delays,
-        epoch=survey.moment.wall,
-    )
-    cluster = survey.store.identity.cluster
-    config = settings(CONFIG_MAP_NAME, NAMESPACE, given | {"aws.clusterName": cluster})
-    await loading.load(world.server, [*export.objects_of(survey), config], cluster=cluster)
-    return world
+    return Restored(survey, settings=given, delays=delays)

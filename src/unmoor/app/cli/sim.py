@@ -19,6 +19,7 @@ from unmoor.app.cli.command import (
     print_json,
 )
 from unmoor.app.cli.sim_cluster import cluster
+from unmoor.app.cli.sim_replay import replay
 from unmoor.app.cli.sim_up import up
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ def sim() -> None:
 
 sim.add_command(up)
 sim.add_command(cluster)
+sim.add_command(replay)
 
 
 @sim.command(

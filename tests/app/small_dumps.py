@@ -1,0 +1,69 @@
+"""Dumps of a few nodes of a node group, without any owner of pods."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from unmoor.app.survey import Options, Survey, from_files
+from unmoor.model import names
+from unmoor.model.base import JSON
+
+BORN = "2025-03-01T08:00:00Z"
+READY = [{"type": "Ready", "status": "True", "lastTransitionTime": "2025-03-02T08:00:00Z"}]
+CORES = {"m5.large": 2, "m5.4xlarge": 16}
+
+
+def made(kind: str, name: str, spec: JSON, status: JSON, **meta: Any) -> JSON:
+    meta = {"name": name, "uid": f"{kind}-{name}", "creationTimestamp": BORN, **meta}
+    return {"kind": kind, "metadata": meta, "spec": spec, "status": status}
+
+
+def node(name: str, kind: str = "m5.large", **meta: Any) -> JSON:
+    labels = {
+        "eks.amazonaws.com/nodegroup": "workers",
+        names.INSTANCE_TYPE: kind,
+        names.ZONE: "us-east-1a",
+        names.HOSTNAME: name,
+    }
+    room = {"cpu": str(CORES[kind]), "memory": "7Gi", "pods": "29"}
+    status = {"capacity": room, "allocatable": room, "conditions": READY}
+    spec = {"providerID": f"aws:///us-east-1a/i-{name}"}
+    return made("Node", name, spec, status, labels=labels, **meta)
+
+
+def kept(name: str) -> JSON:
+    return node(name, annotations={names.SCALE_DOWN_DISABLED: "true"})
+
+
+def pod(name: str, on: str, cpu: str = "300m", owner: str = "ReplicaSet", **spec: Any) -> JSON:
+    """``web-0`` belongs to ``web``."""
+    app = name.partition("-")[0]
+    owners = [{"apiVersion": "apps/v1", "kind": owner, "name": app, "uid": app, "controller": True}]
+    containers = [{"name": "c", "image": "c", "resources": {"requests": {"cpu": cpu}}}]
+    return made(
+        "Pod",
+        name,
+        {"nodeName": on, "containers": containers, **spec},
+        {"phase": "Running", "conditions": READY},
+        namespace="default",
+        labels={"app": app},
+        ownerReferences=owners if owner else [],
+    )
+
+
+def budget(app: str, allowed: int) -> JSON:
+    spec = {"maxUnavailable": allowed, "selector": {"matchLabels": {"app": app}}}
+    status = {"disruptionsAllowed": allowed}
+    return made("PodDisruptionBudget", app, spec, status, namespace="default")
+
+
+def written(directory: Path, *objects: JSON) -> Path:
+    file = directory / "dump.json"
+    file.write_text(json.dumps({"kind": "List", "items": objects}))
+    return file
+
+
+def surveyed(directory: Path, *objects: JSON) -> Survey:
+    return from_files([written(directory, *objects)], Options(keeps_raw=True))
