@@ -9,6 +9,7 @@ Must not: be imported by anything pure. Decisions receive a Moment.
 from __future__ import annotations
 
 import asyncio
+import time
 from datetime import UTC, datetime
 
 from unmoor.model.moment import Moment
@@ -24,3 +25,8 @@ class SystemClock:
     async def sleep(self, delay_s: float) -> None:
         """Wait on the loop's clock."""
         await asyncio.sleep(max(delay_s, 0.0))
+
+
+def monotonic_s() -> float:
+    """Real time for progress lines, which need no event loop and ignore a virtual one."""
+    return time.monotonic()

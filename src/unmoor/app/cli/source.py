@@ -138,16 +138,16 @@ async def _read_live(source: Source, into: Inventory) -> None:
 @contextmanager
 def status_line() -> Iterator[Callable[[str], None]]:
     """Yield a function that shows progress on stderr; quick work shows none."""
-    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415 - imports asyncio
+    from unmoor.runtime.clock import monotonic_s  # noqa: PLC0415 - imports asyncio
 
-    clock, is_terminal = SystemClock(), sys.stderr.isatty()
+    is_terminal = sys.stderr.isatty()
     interval_s = TERMINAL_INTERVAL_S if is_terminal else LOG_INTERVAL_S
-    due = clock.now().after(interval_s)
+    due = monotonic_s() + interval_s
 
     def show(text: str) -> None:
         nonlocal due
-        if (now := clock.now()).mono >= due:
-            due = now.after(interval_s)
+        if (now := monotonic_s()) >= due:
+            due = now + interval_s
             click.echo(
                 f"\r\x1b[K{text[-79:]}" if is_terminal else text, err=True, nl=not is_terminal
             )
