@@ -167,7 +167,7 @@ def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Ste
     effects: list[AnyEffect] = []
     sold = stock.by_name(view)
     purpose = Purpose(
-        reason=command.action, command=command.name, replaced=_replaced_types(view, command)
+        reason=command.action, command=command.name, replaced=replaced_types(view, command)
     )
     for one in new[:AT_ONCE_MAX]:
         provisioner, planned = view.provisioner(one.provisioner), commitment.planned(command, one)
@@ -185,7 +185,7 @@ def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Ste
     return Step(effects=tuple(effects))
 
 
-def _replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
+def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
     """Those that are replaced for their price; what drifts is replaced by its like."""
     row = methods.row_of(command)
     if row is None or not row.is_for_price:

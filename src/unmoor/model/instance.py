@@ -6,14 +6,14 @@ string that a Node carries in ``spec.providerID``, ``scheme://...``.
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from datetime import datetime
 from enum import StrEnum
 
 import msgspec
 
 from unmoor.model import resources
-from unmoor.model.names import SPOT
+from unmoor.model.names import CAPACITY_TYPE, INSTANCE_TYPE, SPOT, ZONE
 from unmoor.model.resources import Resources
 from unmoor.model.selection import Wish
 
@@ -143,6 +143,16 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
             for one, is_gone in zip(self.offerings, gone, strict=True)
         )
         return msgspec.structs.replace(self, offerings=offerings)
+
+
+def price_at(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> float | None:
+    """Return USD per hour of the offering that these labels name, to be had or not."""
+    sold = types.get(labels.get(INSTANCE_TYPE, ""))
+    where = (labels.get(ZONE), labels.get(CAPACITY_TYPE))
+    for one in sold.offerings if sold is not None else ():
+        if (one.zone, one.capacity_type) == where:
+            return one.price_usd_per_h
+    return None
 
 
 class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -328,6 +328,15 @@ class View:
         objects = self._objects[kind]
         return tuple([objects[key] for key in keys])
 
+    def _copy(self, other: View) -> None:
+        """Have all that another view has; this one is new."""
+        for kind, objects in other._objects.items():
+            _live(self._objects[kind]).update(objects.items())
+        for name, entries in other._indexes.items():
+            _live(self._indexes[name]).update(entries.items())
+        self._answers.update({asked: dict(some) for asked, some in other._answers.items()})
+        self._broken = {kind: dict(some) for kind, some in other._broken.items()}
+
     def _put(self, obj: Object) -> None:
         kind, key = KIND_OF[type(obj)], obj.key
         self._hold(kind, key, self._objects[kind].get(key), obj)

@@ -104,6 +104,19 @@ def spent(
     return tuple(held)
 
 
+def left(
+    look: Look, nodes: Sequence[Candidate], reasons: Callable[[Candidate], str]
+) -> dict[str, int]:
+    """Return how many nodes the budgets let go now, by the provisioners of these that have any."""
+    if not _is_limited(look, nodes):
+        return {}
+    room, found = _Room(look), dict[str, int]()
+    for one in nodes:
+        if (most := room.left(one.provisioner, reasons(one))) is not None:
+            found[one.provisioner.name] = max(most, found.get(one.provisioner.name, 0))
+    return found
+
+
 class _Room:
     """How many more may go, as it is used up."""
 
@@ -135,6 +148,11 @@ class _Room:
                     return Reason.AT_LIMIT, words
                 return Reason.AT_LIMIT, f"{words}, and {leaving} go; others come first"
         return None
+
+    def left(self, provisioner: Provisioner, reason: str) -> int | None:
+        """How many more its budgets let go, None for any number."""
+        most = self._allowed(provisioner, reason).most
+        return None if most is None else most - self._census.going[provisioner.name]
 
     def take(self, one: Candidate) -> None:
         """It goes as well."""

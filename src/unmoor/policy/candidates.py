@@ -20,7 +20,7 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.kinds import NODES, ref_of
+from unmoor.model.kinds import ref_of
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment, later, rfc3339
 from unmoor.model.node import Node
@@ -45,7 +45,7 @@ def find(
 ) -> Found:
     """Look at every node for one method. ``roster``: of this view and moment, for all methods."""
     known = roster or Roster(view, moment, is_of_all=True)
-    judged = (_judged(known, node, method, wants) for node in view.sorted(NODES))
+    judged = (_judged(known, node, method, wants) for node in known.nodes)
     return Found(method, tuple(judged))
 
 

@@ -8,7 +8,7 @@ Must not: contain a method.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TypeAlias
 
 import msgspec
@@ -95,11 +95,16 @@ METHODS: tuple[Row, ...] = (
 """In the brief's order. A new method is a module and a row here."""
 
 
-def propose(look: Look) -> Proposal:
+def rows(only: Collection[str] = ()) -> list[Row]:
+    """Return the methods of these names, in their order; all of them for no name."""
+    return [row for row in METHODS if not only or row.method in only]
+
+
+def propose(look: Look, only: Collection[str] = ()) -> Proposal:
     """Return the first command that a method has, with the verdicts of all that were asked."""
     verdicts: list[Verdict] = []
     eligible: dict[Method, int] = {}
-    for row in METHODS:
+    for row in rows(only):
         proposal = row.propose(look)
         verdicts += proposal.verdicts
         eligible |= proposal.eligible

@@ -10,13 +10,14 @@ Must not: judge a node (``candidates``).
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import cached_property
 from operator import is_
 from typing import TypeAlias
 
 import msgspec
 
 from unmoor.model.disruption_budget import PodDisruptionBudget
-from unmoor.model.kinds import BUDGETS
+from unmoor.model.kinds import BUDGETS, NODES
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -69,6 +70,15 @@ class Roster:
         self._budgets: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
         self.candidates: dict[str, Candidate] = {}
         """The nodes that a method was asked about, by name: the next one is asked at once."""
+
+    @cached_property
+    def nodes(self) -> list[Node]:
+        """The nodes that the methods are asked about, by name."""
+        return self.view.sorted(NODES)
+
+    def narrow(self, is_meant: Callable[[Node], bool]) -> None:
+        """Ask the methods about some nodes only; the others still take pods."""
+        self.nodes = [*filter(is_meant, self.nodes)]
 
     def budgets_over(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
         """Return the budgets that select a pod of this view; pods of a workload share labels."""

@@ -20,9 +20,9 @@ from unmoor.engine.plan import NewMachine, Plan
 from unmoor.engine.refusal import Refusal
 from unmoor.engine.scene import Doubts, Place, Scene, is_same
 from unmoor.engine.scenery import Scenery
-from unmoor.model import names, resources
+from unmoor.model import resources
 from unmoor.model.base import Key
-from unmoor.model.instance import InstanceType
+from unmoor.model.instance import InstanceType, price_at
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.resources import Resources
@@ -142,11 +142,7 @@ class Simulation:
 
     def price_at(self, labels: Mapping[str, str]) -> float | None:
         """Return what the offering costs that these labels name, to be had or not."""
-        sold = self.types.get(labels.get(names.INSTANCE_TYPE, ""))
-        where = (labels.get(names.ZONE), labels.get(names.CAPACITY_TYPE))
-        offerings = sold.offerings if sold is not None else ()
-        found = ((one.zone, one.capacity_type, one.price_usd_per_h) for one in offerings)
-        return next((price for *place, price in found if tuple(place) == where), None)
+        return price_at(self.types, labels)
 
     def moved_from(self, node: str) -> list[Pod]:
         """Return who looks for another place when a node goes: guests that will come to it, too."""

@@ -27,7 +27,7 @@ from unmoor.policy.look import Look
 
 def replaceable(look: Look, nodes: Iterable[Candidate]) -> list[Candidate]:
     """Return those that a replacement may be part of for what they are and have on them."""
-    lately = {one.owner.uid for one in _moved(look)}
+    lately = {one.owner.uid for one in moved(look)}
     return [
         one
         for one in nodes
@@ -37,7 +37,7 @@ def replaceable(look: Look, nodes: Iterable[Candidate]) -> list[Candidate]:
 
 def removable(look: Look, nodes: Iterable[Candidate]) -> list[Candidate]:
     """Return those that may be deleted for what was on the move lately."""
-    lately = {one.owner.uid for one in _moved(look) if one.binds_deletions}
+    lately = {one.owner.uid for one in moved(look) if one.binds_deletions}
     return [one for one in nodes if lately.isdisjoint(_owners(one))]
 
 
@@ -49,7 +49,7 @@ def is_spot(candidate: Candidate) -> bool:
 def moved_lately(look: Look, nodes: Iterable[Candidate], *, is_deletion: bool) -> str:
     """Say which workload would be moved again so soon, "" for none."""
     owners = {uid for one in nodes for uid in _owners(one)}
-    for one in _moved(look):
+    for one in moved(look):
         if one.owner.uid in owners and (one.binds_deletions or not is_deletion):
             found = f", and pod {one.homeless} of it found no place" if one.homeless else ""
             return (
@@ -96,7 +96,7 @@ class Moved(msgspec.Struct, frozen=True):
     homeless: str
 
 
-def _moved(look: Look) -> tuple[Moved, ...]:
+def moved(look: Look) -> tuple[Moved, ...]:
     """Found out once in a look: each set of nodes that is judged asks for it."""
     if look.moved is None:
         look.moved = tuple(_find(look))

@@ -19,6 +19,7 @@ from unmoor.app.cli.command import EXIT_CODES, failures_in_one_line
 __all__ = ["main"]
 
 COMMANDS = {
+    "plan": "Say which nodes would go, what that saves, and why not more.",
     "run": "Run the controller against a cluster.",
     "drain": "Drain nodes of any cluster, under their disruption budgets.",
     "sim": "Play nodes and machines that do not exist.",

@@ -91,7 +91,7 @@ class Change:
 
     def _differs(self, ask: Ask, room: Amounts) -> bool:
         """True when one of the first changed rows may take the class in one scene alone."""
-        then, now = (room >= ask.row[:, None]).all(axis=1)
+        then, now = np.asarray((room >= ask.row[:, None]).all(axis=1))
         # Host ports and attached volumes are not in the rows: they may differ wherever it fits.
         doubtful = then | now if ask.wish.held or ask.wish.needs else then ^ now
         if ask.kind not in self._usable:

@@ -1,0 +1,210 @@
+"""What could a person lift, and what would that save on top of the plan?
+
+Each blocker is lifted alone, on a copy of the cluster as the plan leaves it, and the plan goes on
+for the nodes that it kept. Workloads may move again there: that wait ends by itself.
+
+Must not: call something a blocker that no verdict of the methods gives as a reason.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.lifecycle.planning.commands import per_hour, per_month, total
+from unmoor.lifecycle.planning.document import Blocker
+from unmoor.lifecycle.planning.projection import Projection
+from unmoor.lifecycle.planning.sequence import Sequence
+from unmoor.model import kinds, names
+from unmoor.model.base import Object
+from unmoor.model.pod import Pod
+from unmoor.model.provisioner import Consolidation, Provisioner
+from unmoor.model.settings import SETTINGS
+from unmoor.policy import drain, observing, pause, pods, protection
+from unmoor.policy.command import Candidate
+from unmoor.policy.verdict import Reason, Verdict
+
+NODE_LOOKS = 4_000
+"""By default blockers get so many looks in all, divided by the nodes that are left."""
+LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
+    "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
+    "unmoor.leastSaving": (0.0, "lower it"),
+    "unmoor.movedWorkloadRespect": (0.0, "nothing: it lapses by itself; raise --wait to see"),
+    "unmoor.replacedTypeRespect": (0.0, "nothing: it lapses by itself"),
+    "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
+    "unmoor.nodesGoingMost": (None, "raise it"),
+    "unmoor.paused": ("", "remove it"),
+    "unmoor.observe": ((), "remove it"),
+}
+"""Settings that refusals name: the value that lifts each, and the remedy."""
+SETTING = "Setting"
+
+
+class _Cause(NamedTuple):
+    kind: str
+    name: str
+    reason: Reason
+    remedy: str
+
+
+_Lift = Callable[[Projection], None]
+
+
+def ranked(ended: Sequence, progress: Callable[[str], None]) -> tuple[Blocker, ...]:
+    """Return the blockers of a sequence that has ended: the simulated ones first, by money."""
+    world = ended.world
+    kept, lifts = _gathered(world, ended.verdicts)
+    causes = Counter(name for nodes in kept.values() for name in nodes)
+    freed = {cause: [name for name in nodes if causes[name] == 1] for cause, nodes in kept.items()}
+    prices = {node.name: world.price_of(node) for node in world.sorted(kinds.NODES)}
+    most = {cause: total(prices[name] for name in nodes) for cause, nodes in freed.items()}
+    looks, found = NODE_LOOKS // max(len(prices), 1), list[Blocker]()
+    # Settings keep many nodes and take many looks, so they get what the others leave.
+    for cause in sorted(kept, key=lambda one: (one.kind == SETTING, -(most[one] or 0), one)):
+        saving, is_simulated = most[cause], not freed[cause]
+        if saving and (looks > 1 or ended.scope.prices_all):
+            progress(f"blocker {len(found) + 1} of {len(kept)}: {cause.kind} {cause.name}")
+            steps = len(freed[cause]) + 1 if ended.scope.prices_all else looks
+            more = _lifted(ended, lifts[cause], freed[cause], steps)
+            savings = [one.saving_per_hour for one in more]
+            looks -= len(savings) + 1
+            if more.is_complete:
+                saving, is_simulated = total(savings), True
+        found.append(
+            Blocker(*cause, tuple(kept[cause]), per_hour(saving), per_month(saving), is_simulated)
+        )
+    return tuple(sorted(found, key=_rank))
+
+
+def _rank(one: Blocker) -> tuple[object, ...]:
+    saving = one.saving_per_hour or 0.0
+    return (saving <= 0, not one.is_simulated, -saving, -len(one.nodes), one.kind, one.name)
+
+
+def _lifted(ended: Sequence, lifts: list[_Lift], nodes: Collection[str], steps: int) -> Sequence:
+    world = Projection(ended.world, ended.world.moment)
+    world.settings = replace(world.settings, moved_workload_respect_s=0.0)
+    for lift in lifts:
+        lift(world)
+    return Sequence(world, replace(ended.scope, nodes=frozenset(nodes), deleted=(), steps=steps))
+
+
+def _gathered(
+    world: Projection, verdicts: tuple[Verdict, ...]
+) -> tuple[dict[_Cause, dict[str, None]], dict[_Cause, list[_Lift]]]:
+    """For each cause, the nodes that it keeps and the edits that lift it."""
+    said: dict[str, list[Verdict]] = {}
+    for one in verdicts:
+        said.setdefault(one.subject.name, []).append(one)
+    kept: dict[_Cause, dict[str, None]] = {}
+    lifts: dict[_Cause, list[_Lift]] = {}
+    patience = pods.Patience(world.settings.cadence.stuck_terminating_s)
+    for node in world.sorted(kinds.NODES):
+        machine, provisioner = world.machine_of(node), world.provisioner(node.provisioner_name)
+        if machine is None or provisioner is None or node.name not in said:
+            continue
+        blocking = pods.blocking(world.pods_on(node.name), world.moment, patience)
+        candidate = Candidate(node, machine, provisioner, blocking)
+        reasons = {one.reason for one in said[node.name]}
+        for cause, lift in (
+            *_of_pods(world, candidate),
+            *_of_annotations(world, candidate),
+            *_of_settings(provisioner, said[node.name]),
+        ):
+            if cause.reason in reasons:
+                kept.setdefault(cause, {})[node.name] = None
+                lifts.setdefault(cause, []).append(lift)
+    return kept, lifts
+
+
+def _of_pods(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:
+    for pod in candidate.pods:
+        for number, budget in enumerate(drain.budgets_over(world, pod)):
+            if number:
+                why = (Reason.TWO_BUDGETS, "let no other budget select the same pods")
+            elif drain.is_exhausted(budget, pod):
+                why = (
+                    Reason.BUDGET,
+                    "let it allow one eviction: loosen it, or add a ready replica",
+                )
+            else:
+                continue
+            yield _Cause(kinds.BUDGETS.kind, "/".join(budget.key), *why), _dropping(budget)
+    for one in protection.of_pods(world, candidate, candidate.pods, world.moment):
+        remedy = f"remove the pod annotation {one.annotation}"
+        cause = _Cause(*_workload(world, one.pod), Reason.DO_NOT_EVICT, remedy)
+        yield cause, _removing(one.pod, *protection.POD_ANNOTATIONS)
+
+
+def _workload(world: Projection, pod: Pod) -> tuple[str, str]:
+    """Kind and name of what a person would edit."""
+    owner = pod.metadata.controller
+    if owner is None:
+        return kinds.PODS.kind, "/".join(pod.key)
+    between = world.get(kinds.REPLICA_SETS, owner.name, pod.namespace)
+    if between is not None and between.uid == owner.uid:
+        owner = between.metadata.controller or owner
+    return owner.kind, f"{pod.namespace}/{owner.name}"
+
+
+def _of_annotations(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:
+    node, provisioner, moment = candidate.node, candidate.provisioner, world.moment
+    for obj, reason, key, is_set in (
+        (node, Reason.DO_NOT_DISRUPT, protection.of_node(node, candidate.machine), True),
+        (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
+        (node, Reason.PAUSED, names.PAUSED, pause.of_node(node, moment)),
+        (provisioner, Reason.PAUSED, names.PAUSED, pause.of_provisioner(provisioner, moment)),
+        (provisioner, Reason.OBSERVED, names.OBSERVE, observing.is_marked(provisioner)),
+    ):
+        if is_set:
+            kind = kinds.NODES.kind if obj is node else _kind(provisioner)
+            yield (
+                _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
+                _removing(obj, key),
+            )
+    for reason, key, remedy in (
+        (Reason.BUDGET_SPENT, names.BUDGETS, "raise its budgets, or wait for their schedule"),
+        (Reason.TTL_RUNNING, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
+    ):
+        if key in provisioner.metadata.annotations:
+            cause = _Cause(_kind(provisioner), provisioner.name, reason, remedy)
+            yield cause, _removing(provisioner, key)
+
+
+def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
+    if not provisioner.is_consolidation_enabled:
+        spec = replace(
+            provisioner.spec,
+            consolidation=Consolidation(enabled=True),
+            ttl_seconds_after_empty=None,
+        )
+        remedy = "let it consolidate underutilized nodes"
+        cause = _Cause(_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
+        yield cause, lambda world: world.put(replace(provisioner, spec=spec))
+    for one in said:
+        if key := next((key for key in LIFTED_SETTINGS if key in one.message), ""):
+            value, remedy = LIFTED_SETTINGS[key]
+            yield _Cause(SETTING, key, one.reason, remedy), _setting(key, value)
+
+
+def _kind(provisioner: Provisioner) -> str:
+    return provisioner.converted_from or kinds.PROVISIONERS.kind
+
+
+def _dropping(obj: Object) -> _Lift:
+    return lambda world: world.drop(obj)
+
+
+def _removing(obj: Object, *annotations: str) -> _Lift:
+    return lambda world: world.annotate(obj, dict.fromkeys(annotations))
+
+
+def _setting(key: str, value: object) -> _Lift:
+    def lift(world: Projection) -> None:
+        changed = {one.attribute: value for one in SETTINGS if one.key == key}
+        world.settings = replace(world.settings, **changed)
+
+    return lift

@@ -1,0 +1,217 @@
+"""A copy of the cluster on which commands are carried out in memory, exactly as they are planned.
+
+Nodes go, replacements come as the offering that a cloud would pick, pods are where the command put
+them, the ledger grows and time passes. Machines have the conditions that a running controller
+would write.
+
+Must not: change the view that it was copied from, or choose a command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from itertools import count
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.engine.plan import NewMachine
+from unmoor.engine.pricing import cheapest_of, is_special
+from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
+from unmoor.lifecycle.replacements import replaced_types
+from unmoor.model import kinds, names, resources
+from unmoor.model.base import Object
+from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
+from unmoor.model.instance import price_at
+from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine, MachineStatus
+from unmoor.model.moment import Moment
+from unmoor.model.node import Node, NodeSpec, NodeStatus
+from unmoor.model.pod import Pod
+from unmoor.model.provisioner import ProvisionerStatus, validate
+from unmoor.model.snapshot import View
+from unmoor.model.static_hash import hash_of
+from unmoor.policy import drain, made_from, stock
+from unmoor.policy.command import Command
+from unmoor.policy.ownership import is_our_machine
+
+T = TypeVar("T", bound=Object)
+BY_TIME = (disruption_conditions.expiration, disruption_conditions.emptiness)
+"""The conditions that change as time passes and pods move."""
+
+
+class Projection(View):
+    """A view that can be edited. ``moment``: the time that it has reached."""
+
+    def __init__(self, view: View, moment: Moment) -> None:
+        """Copy a view; objects are shared, as they are frozen."""
+        super().__init__(view.settings, view.identity)
+        self._copy(view)
+        self.moment = moment
+        self.launched: dict[str, Node] = {}
+        """Every replacement so far, by name."""
+        self._types = stock.by_name(view)
+        if isinstance(view, Projection):
+            self.launched |= view.launched
+        else:
+            self._finish_running()
+            self.stamp()
+            self.mark(disruption_conditions.PARTS)
+
+    def put(self, obj: Object) -> None:
+        """Have an object in place of its namesake."""
+        self._put(obj)
+
+    def drop(self, obj: Object) -> None:
+        """Have an object no more."""
+        self._drop(kinds.KIND_OF[type(obj)], obj.key)
+
+    def annotate(self, obj: Object, annotations: Mapping[str, str | None]) -> None:
+        """Set annotations of an object; None removes one."""
+        merged = {**obj.metadata.annotations, **annotations}
+        self.put(_with(obj, annotations={k: v for k, v in merged.items() if v is not None}))
+
+    def price_of(self, node: Node) -> float | None:
+        """Return USD per hour, None when unknown; a zero is no price (R34)."""
+        return price_at(self._types, node.metadata.labels) or None
+
+    def pass_time(self, delay_s: float) -> None:
+        """Let time pass in which nothing happens but that nodes grow older."""
+        self.moment = Moment(self.moment.plus(delay_s), self.moment.after(delay_s))
+        self.mark(BY_TIME)
+
+    def mark(self, parts: Iterable[Callable[..., disruption_conditions.Part]]) -> None:
+        """Bring conditions up to date. Replacements get none, or a short TTL would never end."""
+        for provisioner in self.sorted(kinds.PROVISIONERS):
+            for machine in () if validate(provisioner) else self.machines_in(provisioner.name):
+                found = [part(self, machine, provisioner, self.moment) for part in parts]
+                self.set_conditions(machine, found)
+
+    def machines_in(self, provisioner: str) -> list[Machine]:
+        """Return our machines of a provisioner that were there at first and are not going."""
+        return [
+            one
+            for one in self.machines_launched_by(provisioner)
+            if is_our_machine(one, self.identity)
+            and not (one.is_deleting or one.name in self.launched)
+        ]
+
+    def set_conditions(self, machine: Machine, parts: list[disruption_conditions.Part]) -> None:
+        """Set the conditions that these parts have, and remove those that they have not."""
+        after = conditions.merged(
+            machine.status.conditions,
+            [one.condition for one in parts if one.condition is not None],
+            removed=[one.kind for one in parts if one.condition is None],
+            moment=self.moment,
+        )
+        if after != machine.status.conditions:
+            self.put(replace(machine, status=replace(machine.status, conditions=after)))
+
+    def carry_out(self, command: Command, duration_s: float) -> dict[str, Node]:
+        """Do what a command says. Return its replacements' nodes, by their names in its plan."""
+        written = msgspec.convert(commitment.commit(self, command, self.moment).body, Disruption)
+        written = _with(written, uid=written.name, creation_timestamp=self.moment.wall)
+        purpose = new_machine.Purpose(replaced=replaced_types(self, written))
+        come = {one.name: self._launch(one, purpose) for one in command.replacements}
+        for one in command.nodes:
+            for pod in self.pods_on(one.name):
+                if (to := command.plan.placements.get(pod.key)) is None:
+                    self._lose(pod)
+                else:
+                    self._move(pod, come[to].name if to in come else to)
+            for attachment in self.attachments_on(one.name):
+                self.drop(attachment)
+            self._drop(kinds.NODES.kind, ("", one.name))
+            self._drop(kinds.MACHINES.kind, ("", one.machine))
+        for provisioner in self.sorted(kinds.PROVISIONERS):
+            if provisioner.status.resources:  # stale now; the engine adds up for itself
+                self.put(replace(provisioner, status=ProvisionerStatus()))
+        self.pass_time(duration_s)
+        self._succeed(written)
+        return come
+
+    def _succeed(self, command: Disruption) -> None:
+        status = DisruptionStatus(phase=DisruptionPhase.SUCCEEDED, finished_at=self.moment.wall)
+        self.put(replace(command, status=status))
+
+    def _finish_running(self) -> None:
+        """The nodes of a running command count as deleted, so their pods get room first."""
+        running = [one for one in self.sorted(kinds.DISRUPTIONS) if one.is_running]
+        going = {node.uid for one in running for node in one.nodes}
+        for node in self.sorted(kinds.NODES):
+            if not node.is_deleting and (node.disruption or node.uid in going):
+                self.put(_with(node, deletion_timestamp=self.moment.wall))
+        for one in running:
+            self._succeed(one)
+
+    def stamp(self) -> None:
+        """R15: a machine without our hash is stamped, so that a later edit is drift."""
+        for provisioner in self.sorted(kinds.PROVISIONERS):
+            if validate(provisioner):
+                continue
+            self.annotate(provisioner, {names.PROVISIONER_HASH: hash_of(provisioner)})
+            for machine in self.machines_in(provisioner.name):
+                if made_from.is_on(self.settings, machine) and machine.is_launched:
+                    self.annotate(machine, made_from.missing_stamps(self, machine, provisioner))
+
+    def _move(self, pod: Pod, node: str) -> None:
+        """Its successor keeps its name, so that a reader can follow it."""
+        now = self.moment.wall
+        spec, status = replace(pod.spec, node_name=node), replace(pod.status, start_time=now)
+        self.put(_with(replace(pod, spec=spec, status=status), creation_timestamp=now))
+
+    def _lose(self, pod: Pod) -> None:
+        """A pod without a successor is missing from its budgets for good."""
+        self.drop(pod)
+        if pod.is_ready and not (pod.is_of_its_node or pod.is_deleting):
+            for budget in drain.budgets_over(self, pod):
+                left = max(budget.status.disruptions_allowed - 1, 0)
+                self.put(replace(budget, status=replace(budget.status, disruptions_allowed=left)))
+
+    def _launch(self, planned: NewMachine, purpose: new_machine.Purpose) -> Node:
+        name, provisioner = self._next_name(), self.provisioner(planned.provisioner)
+        assert provisioner is not None, planned.provisioner
+        body = new_machine.create(self, provisioner, planned, name, self._types, purpose).body
+        machine = msgspec.convert(body, Machine)
+        offered = (
+            cheapest_of(self._types[t], planned.requirements) for t in planned.instance_types
+        )
+        choice = min(offered, key=lambda one: (is_special(one.type), one.order))
+        labels = {
+            **machine.metadata.labels,
+            **choice.type.labels,
+            names.INSTANCE_TYPE: choice.type.name,
+            names.ZONE: choice.offering.zone,
+            names.CAPACITY_TYPE: choice.offering.capacity_type,
+            names.HOSTNAME: name,
+            names.REGISTERED: names.TRUE,
+            names.INITIALIZED: names.TRUE,
+        }
+        machine = _with(machine, uid=name, labels=labels, creation_timestamp=self.moment.wall)
+        provider_id = f"{self.identity.scheme}:///{name}"
+        room: dict[str, Any] = {
+            "capacity": resources.render(choice.type.capacity),
+            "allocatable": resources.render(choice.type.allocatable),
+        }
+        up = conditions.merged((), map(conditions.true, LIVING_CONDITIONS), moment=self.moment)
+        status = MachineStatus(node_name=name, provider_id=provider_id, conditions=up, **room)
+        node = self.launched[name] = Node(
+            metadata=replace(machine.metadata, owner_references=()),
+            spec=NodeSpec(provider_id=provider_id, taints=machine.spec.taints),
+            status=NodeStatus(conditions=(conditions.true(READY),), **room),
+        )
+        self.put(replace(machine, status=status))
+        self.put(node)
+        return node
+
+    def _next_name(self) -> str:
+        numbered = (f"replacement-{number}" for number in count(len(self.launched)))
+        return next(
+            name
+            for name in numbered
+            if not (name in self.launched or self.node(name) or self.machine(name))
+        )
+
+
+def _with(obj: T, **metadata: Any) -> T:
+    return replace(obj, metadata=replace(obj.metadata, **metadata))
