@@ -33,6 +33,10 @@ help: ## List these targets
 demo: $(STAMP) ## Play a day of a simulated cluster and watch unmoor work
 	@$(BIN)/unmoor demo
 
+.PHONY: plan
+plan: $(STAMP) ## Show what unmoor would do with the sample cluster of 60 nodes
+	@$(BIN)/unmoor plan --from examples/sample-cluster.json.gz
+
 .PHONY: tutorial
 tutorial: $(STAMP) ## Do what the README's tutorial says (needs kubectl, or `make controlplane`; 2 minutes)
 	@$(PY) hack/tutorial.py
@@ -86,6 +90,7 @@ imports: $(STAMP) ## Gate: who may import whom
 .PHONY: docs-check
 docs-check: $(STAMP) ## Gate: generated pages are what the code says
 	@$(PY) hack/docs.py --check
+	@$(PY) -m hack.sample_cluster --check
 
 .PHONY: swarm-twice
 swarm-twice: $(STAMP) ## Gate: same seed, same story, whatever PYTHONHASHSEED is
@@ -94,6 +99,7 @@ swarm-twice: $(STAMP) ## Gate: same seed, same story, whatever PYTHONHASHSEED is
 .PHONY: docs
 docs: $(STAMP) ## Write the generated pages again
 	@$(PY) hack/docs.py
+	@$(PY) -m hack.sample_cluster
 
 .PHONY: bench
 bench: $(STAMP) ## Measure everything, or some of it (BENCH="sync watch")
