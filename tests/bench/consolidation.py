@@ -203,6 +203,21 @@ def read_churning(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("steps that crashed", len(raw["crashes"]), "", goal=0.0)
 
 
+def reading(size: Size) -> dict[str, Any]:
+    """A dump with two thirds of the pods."""
+    sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
+    return client("tests.bench.reading", *sizes, limit_s=LONG_LIMIT_S)
+
+
+def read_reading(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Time and memory."""
+    yield Figure("size of the file", raw["file_mb"], "MB")
+    yield Figure("reading, by processor time", raw["cpu_s"], "s", goal=15.0)
+    yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
+    yield Figure("memory afterwards", raw["after_mb"] / GIB, "GiB")
+    yield Figure("objects left out", raw["left_out"], "", goal=0.0)
+
+
 BENCHMARKS = (
     *engine.BENCHMARKS,
     Benchmark(
@@ -256,6 +271,14 @@ BENCHMARKS = (
         "both; the server keeps two minutes of history at most, and every Event.",
         churning,
         read_churning,
+    ),
+    Benchmark(
+        "reading",
+        "Reading a dump",
+        "5,000 nodes and 100,000 pods with managed fields, as one indented JSON List: from the "
+        "file to an indexed store, as `--from` reads it.",
+        reading,
+        read_reading,
     ),
 )
 """All of them, in the order of the page."""

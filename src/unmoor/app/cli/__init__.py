@@ -21,6 +21,7 @@ __all__ = ["main"]
 COMMANDS = {
     "plan": "Say which nodes would go, what that saves, and why not more.",
     "run": "Run the controller against a cluster.",
+    "dump": "Save a cluster to a small file, optionally anonymised.",
     "drain": "Drain nodes of any cluster, under their disruption budgets.",
     "sim": "Play nodes and machines that do not exist.",
     "demo": "Watch nodes being taken out of service, in under a minute.",

@@ -53,6 +53,10 @@ def adopt(store: Store, machine: Machine) -> None:
     """Store a Machine as ours, and tie its node to it and to its Provisioner."""
     provisioner = store.provisioner(machine.provisioner_name)
     machine = annotated(machine, {names.MANAGED_BY: store.identity.cluster})
+    ref = machine.spec.machine_template_ref
+    if provisioner is not None and not (ref and ref.name):
+        spec = replace(machine.spec, machine_template_ref=provisioner.spec.provider_ref)
+        machine = replace(machine, spec=spec)
     put(store, with_meta(machine, **_owned_by(provisioner)))
     for node in store.nodes_of(machine.provider_id):
         going = [one.key for one in node.spec.taints if one.key in DISRUPTION_TAINTS]

@@ -17,6 +17,7 @@ import msgspec
 
 from unmoor.app.survey.inventory import UNDECODABLE, Inventory, TypeMeta, Where, resource_of
 from unmoor.app.survey.result import LeftOut
+from unmoor.runtime.ports import Broken
 
 YAML_BYTES_MAX = 100_000_000
 DAMAGES_MAX = 20
@@ -40,6 +41,7 @@ class Header(msgspec.Struct, frozen=True, rename="camel"):
     listed: tuple[str, ...] = ()
     refused: dict[str, str] = {}
     left_out: tuple[LeftOut, ...] = ()
+    broken: tuple[Broken, ...] = ()
     settings: tuple[str, str] | None = None
 
 
@@ -59,7 +61,13 @@ _VALUE = msgspec.json.Decoder(msgspec.Raw)
 
 def read(data: bytes, file: str, into: Inventory) -> None:
     """Add the objects of a UTF-8 text, and report what cannot be used."""
-    data = _without_logs(data)
+    try:
+        whole = _DOCUMENT.decode(data)
+    except UNDECODABLE:
+        data = _without_logs(data)
+    else:
+        _take(whole, memoryview(data), Where(file), into)  # the usual case, in one pass
+        return
     at = _skip(_MESSAGES, data, 0)
     if at == len(data):
         into.lose(Where(file), "it is empty: check the command that wrote it")
@@ -172,7 +180,13 @@ def _document(text: memoryview, where: Where, into: Inventory) -> None:
         found = _DOCUMENT.decode(text)
     except UNDECODABLE as error:
         into.lose(where, f"not a Kubernetes object or list: {error}")
-        return
+    else:
+        _take(found, text, where, into)
+
+
+def _take(
+    found: _Document | list[msgspec.Raw], text: memoryview, where: Where, into: Inventory
+) -> None:
     document = _Document(items=found) if isinstance(found, list) else found
     if document.items is msgspec.UNSET:
         if document.kind:
@@ -194,6 +208,7 @@ def _document(text: memoryview, where: Where, into: Inventory) -> None:
         into.listed.update(header.listed)
         into.refused |= header.refused
         into.left_out += header.left_out
+        into.broken += header.broken
         into.settings_key = header.settings or into.settings_key
     for index, item in enumerate(document.items or ()):
         into.add(item, _item(where, index), default)

@@ -16,6 +16,7 @@ from unmoor.model import kinds
 from unmoor.model.base import JSON, Object, without_nulls
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
+from unmoor.model.node_template import ID_FORMATS
 
 
 def objects_of(survey: Survey) -> Objects:
@@ -46,6 +47,10 @@ def _body(survey: Survey, resource: Resource[Any], obj: Object) -> JSON:
     if (raw := survey.raw.get((resource.kind, obj.key))) is not None:
         whole = without_nulls(msgspec.json.decode(raw))
         body = _merged(whole, _plain(msgspec.convert(whole, resource.type)), body)
+    elif resource is kinds.NODE_TEMPLATES:
+        # Of an EC2NodeClass: the simulated account has none of its ids, but matches any tag.
+        spec = body.get("spec", {})
+        spec.update({key: {"Name": "*"} for key in ID_FORMATS if "aws-ids" in spec.get(key, ())})
     return {**body, "apiVersion": resource.api_version, "kind": resource.kind}
 
 

@@ -45,6 +45,12 @@ HIDES_DETAIL = {
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }
+_READY_PODS = {
+    "DaemonSet": "number_ready",
+    "ReplicaSet": "ready_replicas",
+    "StatefulSet": "ready_replicas",
+    "PodDisruptionBudget": "current_healthy",
+}
 
 
 def unread(found: Inventory) -> tuple[Unread, ...]:
@@ -85,6 +91,7 @@ def _selects_namespaces(pod: Pod) -> bool:
 
 def report_inconsistencies(found: Inventory) -> None:
     """Report pods whose node is missing, and quantities that cannot be read."""
+    _report_missing_pods(found)
     nodes = found.objects["Node"]
     for node in found.sorted(kinds.NODES):
         if problem := _quantity_problem(node.status.allocatable):
@@ -99,6 +106,17 @@ def report_inconsistencies(found: Inventory) -> None:
                 problems[id(containers)] = next(filter(None, each), "")
             if problem := problems[id(containers)]:
                 found.report(pod, f"resources.requests: {problem}; it is not moved")
+
+
+def _report_missing_pods(found: Inventory) -> None:
+    """Pods that were listed without ``-A`` make nodes look empty."""
+    seen = {namespace for namespace, _ in found.objects["Pod"]}
+    for kind, field in _READY_PODS.items() if seen else ():
+        for obj in found.sorted(READ[kind]):
+            if obj.namespace not in seen and getattr(obj.status, field):
+                seen.add(obj.namespace)
+                problem = "it has ready pods, but the input has none in its namespace: list with -A"
+                found.report(obj, problem, is_safe=False)
 
 
 def _quantity_problem(quantities: resources.Quantities) -> str:

@@ -5,6 +5,7 @@ Must not: convert an object, or raise because of one.
 
 from __future__ import annotations
 
+import re
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -53,6 +54,8 @@ class TypeMeta(msgspec.Struct, frozen=True, rename="camel"):
 
 
 _TYPE_META = msgspec.json.Decoder(TypeMeta)
+_HEAD = re.compile(rb'\{\s*"apiVersion": ?"[\w./]*",\s*"kind": ?"\w+"')
+"""How kubectl begins an object; matching it saves a pass over the rest."""
 
 
 def resource_of(said: TypeMeta) -> Resource[Any] | None:
@@ -131,7 +134,8 @@ class Inventory:
             text = text.decode(errors="replace").encode()
             raw = msgspec.Raw(text)
         try:
-            said = _TYPE_META.decode(text)
+            head = _HEAD.match(text)
+            said = _TYPE_META.decode(head[0] + b"}" if head else text)
         except UNDECODABLE as error:
             self.lose(where, f"not a Kubernetes object: {error}")
             return
