@@ -12,6 +12,7 @@ import difflib
 import importlib
 import inspect
 import itertools
+import json
 import re
 import sys
 import tomllib
@@ -21,10 +22,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 import click
+import msgspec
 
 from unmoor.app.metric_table import TABLES
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import Effect
+from unmoor.lifecycle.planning.document import Plan
 from unmoor.model import crd_rules, crds
 from unmoor.model.base import JSON
 from unmoor.model.kinds import KINDS
@@ -348,7 +351,14 @@ def help_of(command: click.Command, parent: click.Context | None, name: str) -> 
                 yield from help_of(found, context, below)
 
 
+def plan_schema() -> str:
+    head = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
+    head["$comment"] = "Generated from lifecycle/planning/document.py. Do not edit: `make docs`."
+    return json.dumps(head | msgspec.json.schema(Plan), indent=1) + "\n"
+
+
 PAGES = (
+    Page("docs/reference/plan.schema.json", plan_schema),
     Page("docs/demo.svg", picture.demo),
     Page("docs/engine.svg", drawn_plan.worked),
     made("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases_lines),

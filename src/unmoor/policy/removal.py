@@ -99,8 +99,6 @@ def judged(
     if len(outcome.machines) > 1:
         message = f"can't remove without creating {len(outcome.machines)} nodes"
         return Refused(Reason.NEEDS_MACHINES, message)
-    if again := worth.moved_lately(look, nodes, is_deletion=False):
-        return Refused(Reason.NOT_WORTH_IT, again)
     if price is None:
         message = "the price of what it is is not known, so nothing can be called cheaper"
         return Refused(Reason.PRICE_UNKNOWN, message)
@@ -116,6 +114,9 @@ def judged(
             f"unmoor.leastSaving ({look.view.settings.least_saving:g})"
         )
         return Refused(Reason.NOT_WORTH_IT, message)
+    # Last, as it names a time: a person takes that for when the node will go.
+    if again := worth.moved_lately(look, nodes, is_deletion=False):
+        return Refused(Reason.NOT_WORTH_IT, again)
     return _weighed(look, Removal(nodes, plan, price, saving))
 
 

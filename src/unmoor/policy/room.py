@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from math import inf
+from operator import le
 from typing import NamedTuple, TypeAlias
 
 from unmoor.model import resources
@@ -120,7 +121,7 @@ def minus(one: Amounts, other: Amounts) -> Amounts:
 
 def fits(wanted: Amounts, room: Amounts) -> bool:
     """True when there is room for it."""
-    return all(a <= b for a, b in zip(wanted, room, strict=True))
+    return all(map(le, wanted, room))
 
 
 def amounts_of(given: resources.Resources) -> Amounts:
@@ -150,6 +151,6 @@ def _best(machines: Iterable[Machine]) -> tuple[Machine, ...]:
     """Those that are the largest at their price, or the cheapest of their size."""
     kept: list[Machine] = []
     for one in sorted(machines, key=lambda each: (each.price, each.room)):
-        if not any(fits(one.room, other.room) for other in kept):
+        if not any(fits(one.room, other.room) for other in reversed(kept)):
             kept.append(one)
     return tuple(kept)

@@ -223,14 +223,13 @@ class _Program:
 def _useful(room: Amounts, price: Amounts, fitting: Flags) -> list[int]:
     """Return the offers that no other makes superfluous."""
     per_usd = room / price[:, None]
-    kept: list[int] = []
+    takes = np.packbits(fitting.T, axis=1)
+    kept: Numbers = np.zeros(0, dtype=np.int64)
     for at in np.lexsort((np.arange(len(price)), -fitting.sum(axis=0), -per_usd.sum(axis=1))):
-        if not fitting[:, at].any():
-            continue
-        better = [one for one in kept if (per_usd[one] >= per_usd[at]).all()]
-        if not any((fitting[:, one] | ~fitting[:, at]).all() for one in better):
-            kept.append(int(at))
-    return sorted(kept)
+        better = kept[(per_usd[kept] >= per_usd[at]).all(axis=1)]
+        if takes[at].any() and (takes[at] & ~takes[better]).any(axis=1).all():
+            kept = np.append(kept, at)
+    return sorted(kept.tolist())
 
 
 def _amounts(parts: Iterable[Resources], names: Sequence[str]) -> Amounts:

@@ -51,6 +51,7 @@ class Projection(View):
         self.launched: dict[str, Node] = {}
         """Every replacement so far, by name."""
         self._types = stock.by_name(view)
+        self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.MACHINES))}
         if isinstance(view, Projection):
             self.launched |= view.launched
         else:
@@ -206,11 +207,7 @@ class Projection(View):
 
     def _next_name(self) -> str:
         numbered = (f"replacement-{number}" for number in count(len(self.launched)))
-        return next(
-            name
-            for name in numbered
-            if not (name in self.launched or self.node(name) or self.machine(name))
-        )
+        return next(one for one in numbered if not (one in self.launched or one in self._names))
 
 
 def _with(obj: T, **metadata: Any) -> T:
