@@ -54,6 +54,9 @@ POOLS = {
         annotations={names.BUDGETS: '[{"nodes": "10%"}]'},
     ),
     "data": Pool(types("r6i"), taints=dedicated("data"), spec=CONSOLIDATES),
+    "monitoring": Pool(types("r6i"), taints=dedicated("monitoring"), spec=CONSOLIDATES),
+    "cart": Pool(types("m6i"), taints=dedicated("cart"), spec=CONSOLIDATES),
+    "analytics": Pool(types("c6i"), taints=dedicated("analytics"), spec=CONSOLIDATES),
     "batch": Pool(
         types("c6i"),
         names.SPOT,
@@ -65,13 +68,13 @@ FLEET = {  # a group of nodes that workloads are placed on: how many, and what e
     "apps-compute": (12, Node("general", "c6i.2xlarge")),
     "apps-large": (15, Node("general", "m6i.2xlarge")),
     "apps-small": (12, Node("general", "m6i.xlarge")),
-    "cart": (3, Node("general", "m6i.2xlarge")),
-    "export": (1, Node("general", "c6i.4xlarge")),
+    "cart": (3, Node("cart", "m6i.2xlarge")),
+    "export": (1, Node("analytics", "c6i.4xlarge")),
     "legacy": (1, Node("general", "m6i.xlarge")),
     "debug": (1, Node("general", "c6i.xlarge", annotations={names.DO_NOT_CONSOLIDATE: names.TRUE})),
     "postgres": (3, Node("data", "r6i.2xlarge")),
     "kafka": (3, Node("data", "r6i.xlarge")),
-    "metrics": (1, Node("data", "r6i.4xlarge")),
+    "metrics": (1, Node("monitoring", "r6i.4xlarge")),
     "jobs": (6, Node("batch", "c6i.2xlarge")),
     "idle": (2, Node("batch", "c6i.2xlarge", empty_minutes=6)),
 }
@@ -82,14 +85,17 @@ DAEMONS = {
     "monitoring/fluent-bit": Workload(100, 128, kind="DaemonSet"),
 }
 STORE = Workload(0, kind="StatefulSet", pool="data", pdb=ONE_AT_A_TIME)
+CART = Workload(2000, 4096, pool="cart", pdb={"minAvailable": 3}, spec=apart("cart"))
+EXPORT = Workload(4000, 8192, kind="Job", pool="analytics", annotations=PROTECTED)
+PROMETHEUS = Workload(3000, 24576, kind="StatefulSet", pool="monitoring")
 SLOW = {"terminationGracePeriodSeconds": 900}
 WORKLOADS = (  # name, replicas, prefix of the groups that they run on
     # Blockers: budgets that allow nothing, and a job that must not be interrupted.
-    ("shop/cart", 3, "cart", Workload(1000, 2048, pdb={"minAvailable": 3})),
+    ("shop/cart", 3, "cart", CART),
     ("billing/invoicer", 1, "legacy", Workload(250, 1024, pdb={"minAvailable": 1})),
-    ("analytics/export", 1, "export", Workload(2000, 4096, kind="Job", annotations=PROTECTED)),
+    ("analytics/export", 1, "export", EXPORT),
     # Risks: a volume, a long grace period, single replicas, pods without an owner.
-    ("monitoring/prometheus", 1, "metrics", replace(STORE, cpu=3000, memory=24576, pdb={})),
+    ("monitoring/prometheus", 1, "metrics", PROMETHEUS),
     ("shop/order-worker", 6, "apps", Workload(500, 1024, spec=SLOW)),
     ("monitoring/grafana", 1, "apps", Workload(250)),
     ("shop/admin", 1, "apps", Workload(250)),
@@ -114,8 +120,8 @@ WORKLOADS = (  # name, replicas, prefix of the groups that they run on
     ("kube-system/coredns", 3, "apps", Workload(100, 128, pdb=ONE_AT_A_TIME)),
 )
 LEDGER = (  # hours ago, seconds, method, reason, nodes, pods moved, USD/h saved, why cancelled
-    (52, 48, "emptiness", "empty for longer than ttlSecondsAfterEmpty", 3, 0, "0.391", ""),
-    (30, 171, "consolidation", "11 pods fit elsewhere", 2, 11, "0.724", ""),
+    (52, 48, "emptiness", "empty for longer than ttlSecondsAfterEmpty", 3, 0, "0.3672", ""),
+    (30, 171, "consolidation", "12 pods fit elsewhere", 2, 12, "0.68", ""),
     (27, 15, "consolidation", "5 pods fit elsewhere", 1, 5, "0.34", "a pod no longer has a place"),
     (21, 1012, "expiration", "older than ttlSecondsUntilExpired", 1, 8, "0.384", ""),
     (6, 104, "consolidation", "3 pods fit elsewhere", 1, 3, "0.192", ""),
@@ -160,7 +166,7 @@ def cluster(dice: Random) -> Sketch:
 
 def ledger(dice: Random) -> Iterator[JSON]:
     for hours, took_s, method, reason, count, pods, saving, failure in LEDGER:
-        nodes = [node_name(number, dice) for number in range(count)]
+        nodes = [node_name(0, dice) for _ in range(count)]
         start, end = sketch.ago(hours=hours), sketch.ago(hours=hours, seconds=-took_s)
         spec = {
             "method": method,
@@ -171,13 +177,17 @@ def ledger(dice: Random) -> Iterator[JSON]:
             "savingPerHour": saving,
             "movedPods": pods,
         }
-        status = {
+        status: JSON = {
             "phase": "Cancelled" if failure else "Succeeded",
             "message": failure,
             "startedAt": start,
             "phaseSince": end,
             "finishedAt": end,
         }
+        if not failure:
+            price = f"{float(saving) / count:.4f}"
+            went = {"priceUSDPerHour": price, "pods": pods // count}
+            status["actual"] = {"nodes": [{"name": one, **went} for one in nodes]}
         name = f"{method}-{sketch.suffix(start, 10)}"
         yield sketch.made(kinds.DISRUPTIONS, name, spec, creationTimestamp=start) | {
             "status": status

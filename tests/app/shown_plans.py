@@ -16,7 +16,7 @@ def halving(size: int, pods: int = 2) -> doc.Plan:
         doc.Blocker(
             "PDB", f"shop/b{n}", "allows none", "widen it", (f"node-{n}",), n / 10, n * 73, n > 1
         )
-        for n in range(1, size, 2)
+        for n in range(size - 1, 0, -2)
     )
     return doc.Plan(
         at=datetime(2026, 1, 5, tzinfo=UTC),

@@ -27,22 +27,23 @@ def test_the_answer_comes_first_and_the_evidence_after_it() -> None:
     rest = words(halving(4))
 
     for part in (
-        "2 commands, from 4 to 2 nodes (estimate): saves 292 USD a month (0.4000 USD/h).",
+        "2 commands, from 4 to 2 nodes (estimate): saves 292 USD a month (50.0%).",
         "Goes first node-0 (consolidation)",
-        "lift PDB shop/b3: 219 USD a month",
+        "Top blocker PDB shop/b3: 219 USD a month",
         "Before 4 0.8000 584 After 2 0.4000 292",
         "234 USD a month, by the plain resource bound. The plan ends 58 USD a month above it.",
         "1. consolidation: delete 1 node nodes node-0",
-        "shop/web-0-1 -> node-1",
-        "PDB shop/web: uses 2, allows 1 at once, so in turns",
-        "long-grace: shop/web-0-0",
+        "saves 146 USD a month (0.2000 USD/h)",
         "disruption cost 2.0",
+        "long-grace: shop/web-0-0",
+        "PDB shop/web: uses 2, allows 1 at once, so in turns",
+        "shop/web-0-1 -> node-1",
         "2. consolidation: delete 1 node (estimate)",
         "node-0 m5.xlarge 146 ████······ 40% gone in #1",
         "node-1 m5.xlarge 146 ████······ 40% ████▒▒▒▒·· 80%",
         "1. PDB shop/b3: 219 USD a month",
         "2. PDB shop/b1: at most 73 USD a month",
-        "not-cheaper (2 nodes) - node-1: nothing cheaper would do",
+        "not-cheaper (2 nodes) - node-1, node-3: nothing cheaper would do",
     ):
         assert part in rest
         rest = rest.partition(part)[2]
@@ -96,14 +97,15 @@ def test_5000_nodes_take_a_few_screens_of_80_columns() -> None:
 
     assert len(lines) < 250
     assert max(map(len, lines)) <= 80
-    assert "  ... and 2,475 more commands (--verbose shows all)" in lines
+    assert "  ... and 2,477 more commands (--verbose shows all)" in lines
 
 
 def test_verbose_leaves_nothing_out() -> None:
     said = text(halving(60, pods=5), is_verbose=True)
 
     assert said.count(" -> ") == 150
-    assert said.count("nothing cheaper would do") == said.count("to lift") == 30
+    assert "node-59" in said.partition("NODES STAY")[2]
+    assert said.count("to lift") == 30
     assert said.count("m5.xlarge") == 60
 
 

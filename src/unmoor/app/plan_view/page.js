@@ -44,7 +44,9 @@ function bar(filled) {
 }
 
 const muted = (text) => element("span", "muted", text);
-const terms = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), element("dd", "", text)]);
+// A line should not break at the hyphens of a name.
+const unbroken = (text) => text.split(/( )/).map((word) => (word.includes("-") ? element("span", "name", word) : word));
+const terms = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), element("dd", "", ...unbroken(text))]);
 
 function list(into, items, draw, from = 0) {
   const end = from + PAGE_SIZE;
@@ -234,7 +236,7 @@ function blockerRow(blocker) {
     "row",
     toggle,
     element("b", "", `${blocker.name}: ${blocker.worth}`),
-    element("span", "", `Keeps ${counted(kept.size, "node")}: ${blocker.reason}`),
+    element("span", "", `Keeps ${counted(kept.size, "node")} (${blocker.reason})`),
     muted(`To lift: ${blocker.remedy}`),
   );
   row.setAttribute("aria-pressed", false);

@@ -17,7 +17,7 @@ from string import Template
 from unmoor.app.plan_view import sentences
 from unmoor.lifecycle.planning.document import HOURS_PER_MONTH, Command, Node, Plan
 
-DETAILS_MAX = 12
+DETAILS_MAX = 50
 """Entries in each list of a command. Every move is also shown with its node."""
 
 
@@ -60,7 +60,7 @@ def _data(plan: Plan) -> dict[str, object]:
                 "remedy": one.remedy,
                 "nodes": one.nodes,
             }
-            for one in sentences.ranked(plan)
+            for one in plan.blockers
         ],
         "warnings": [
             *plan.warnings,

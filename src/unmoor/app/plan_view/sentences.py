@@ -64,13 +64,15 @@ def title(plan: Plan) -> str:
     )
 
 
-def saving(plan: Plan, usd_per_h: float | None) -> str:
-    """Say what a change of price comes to; a negative saving is a cost."""
+def saving(plan: Plan, usd_per_h: float | None, of_usd_per_h: float | None = None) -> str:
+    """Say what a change of price comes to, also as a share if given of what; negative: a cost."""
     if usd_per_h is None:
         return "saving unknown (no price)"
     if not round(usd_per_h, 5):
         return "no change in price"
-    amount = f"{monthly(abs(usd_per_h) * HOURS_PER_MONTH)} ({abs(usd_per_h):,.4f} USD/h)"
+    change = abs(usd_per_h)
+    also = f"{change / of_usd_per_h:.1%}" if of_usd_per_h else f"{change:,.4f} USD/h"
+    amount = f"{monthly(change * HOURS_PER_MONTH)} ({also})"
     if usd_per_h < 0:
         return f"costs an extra {amount}"
     return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
@@ -82,7 +84,7 @@ def headline(plan: Plan) -> str:
     if not plan.commands:
         return f"No command: the cluster keeps its {counted(before.nodes, 'node')}."
     known = [one.saving_per_hour for one in plan.commands if one.saving_per_hour is not None]
-    text = saving(plan, sum(known) if known else None)
+    text = saving(plan, sum(known) if known else None, before.price_per_hour)
     if known and len(known) < len(plan.commands):
         text += f", not counting {counted(len(plan.commands) - len(known), 'command')} of no price"
     estimate = " (estimate)" * any(one.is_estimate for one in plan.commands)
@@ -104,8 +106,11 @@ def answers(plan: Plan) -> list[Row]:
         nodes = tuple(name for one in commands for name in one.nodes)
         size = f"{counted(len(nodes), 'node')} in {roughly(_span_s(commands))}"
         rows.append((label, f"{size}, in this order: {named(nodes)}"))
-    if plan.blockers and (top := ranked(plan)[0]).saving_per_month:
-        rows.append(("To save more", f"lift {top.kind} {top.name}: {worth(plan, top)}"))
+    if not rolls(plan) and any(one.startswith("--image") for one in plan.what_if):
+        rows.append(("Roll", "no node rolls in this plan"))
+    if plan.blockers and ((top := plan.blockers[0]).saving_per_month or 0) > 0:
+        rows.append(("Top blocker", f"{top.kind} {top.name}: {worth(plan, top)} if lifted"))
+        rows.append(("To lift it", top.remedy))
     rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
     return rows
 
@@ -128,7 +133,8 @@ def cautions(plan: Plan) -> list[str]:
     """List what a reader must know before believing the headline."""
     found = [] if plan.is_safe else [UNSAFE]
     if plan.controller != "unmoor":
-        found.append(f"This predicts unmoor, not what runs the cluster now ({plan.controller}).")
+        other = "" if plan.controller == "none" else f": {plan.controller} does"
+        found.append(f"This predicts unmoor, which does not run this cluster{other}.")
     if unpriced := plan.before.unpriced_nodes:
         found.append(
             f"Price unknown for {unpriced:,} of {counted(plan.before.nodes, 'node')}:"
@@ -164,16 +170,19 @@ def start(command: Command) -> str:
 
 def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
     """Tell all about a command, with at most ``limit`` entries in each list; None for all."""
+    cost = f"{counted(len(command.moves), 'pod')}, disruption cost {command.disruption_cost:,.1f}"
     rows = [
         ("nodes", some(command.nodes, limit and limit * 4)),
         ("why", SAVES.sub("", command.reason)),
         ("price", saving(plan, command.saving_per_hour)),
+        ("time", f"starts {start(command)}, takes {roughly(command.duration_seconds)}"),
+        ("disrupts", cost),
     ]
     lists = {
         "launches": [_replacement(one, limit) for one in command.replacements],
-        "moves": [f"{one.pod} -> {one.to}" for one in command.moves],
+        "risks": [f"{one.kind}: {one.pod}: {one.message}" for one in command.risks],
         "budgets": [_budget(one) for one in command.budgets],
-        "risks": [_risk(one) for one in command.risks],
+        "moves": [f"{one.pod} -> {one.to}" for one in command.moves],
     }
     for label, texts in lists.items():
         shown = texts[:limit]
@@ -181,9 +190,7 @@ def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
         if more := len(texts) - len(shown):
             kinds = sorted({one.kind for one in command.risks[limit:] if label == "risks"})
             rows.append(("", f"and {more:,} more" + (f": {', '.join(kinds)}" if kinds else "")))
-    cost = f"{counted(len(command.moves), 'pod')}, disruption cost {command.disruption_cost:,.1f}"
-    time = f"starts {start(command)}, takes {roughly(command.duration_seconds)}"
-    return [*rows, ("disrupts", cost), ("time", time)]
+    return rows
 
 
 def _replacement(one: document.Replacement, limit: int | None) -> str:
@@ -198,15 +205,6 @@ def _budget(one: document.BudgetUse) -> str:
     return f"{one.kind} {one.name}: uses {one.used:,}, allows {one.allowed:,} at once{turns}"
 
 
-def _risk(one: document.Risk) -> str:
-    return f"{one.kind}: " + (one.message if one.pod in one.message else f"{one.pod} {one.message}")
-
-
-def ranked(plan: Plan) -> list[document.Blocker]:
-    """Order the blockers by what lifting each would save; ties keep the plan's order."""
-    return sorted(plan.blockers, key=lambda one: -(one.saving_per_month or 0))
-
-
 def worth(plan: Plan, blocker: document.Blocker) -> str:
     """Say what lifting this blocker alone would save on top of the plan."""
     if blocker.saving_per_month is None:
@@ -214,7 +212,7 @@ def worth(plan: Plan, blocker: document.Blocker) -> str:
     if blocker.saving_per_month <= 0:
         return "no saving by itself"
     amount = f"{'' if blocker.is_simulated else 'at most '}{monthly(blocker.saving_per_month)}"
-    return amount if plan.is_safe else f"{amount}, unverified"
+    return amount if plan.is_safe else f"{amount} (unverified)"
 
 
 def why_stays(node: document.Node) -> Row:

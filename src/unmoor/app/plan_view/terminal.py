@@ -9,7 +9,7 @@ Must not: let a string of the input act as markup or as an escape sequence.
 from __future__ import annotations
 
 import textwrap
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
@@ -27,7 +27,7 @@ COLUMNS_MAX = 120
 TEXT_COLUMNS_MIN = 20
 NAME_COLUMNS_MAX = 63
 # What is shown unless verbose:
-DETAILED_MAX = 5
+DETAILED_MAX = 3
 """Commands that are told in full; LISTED_MAX more get a line each."""
 LISTED_MAX = 20
 NOTED_MAX = 8
@@ -41,6 +41,8 @@ def show(plan: Plan, *, is_verbose: bool, console: Console | None = None) -> Non
     out = _Printer(console or Console(highlight=False), is_verbose=is_verbose)
     for section in (_summary, _totals, _commands, _rolls, _nodes, _blockers, _stays, _warnings):
         section(out, plan)
+    out.console.print()
+    out.say(sentences.headline(plan), style="bold")  # by now the top has scrolled away
 
 
 class _Printer:
@@ -145,6 +147,8 @@ def _commands(out: _Printer, plan: Plan) -> None:
         nodes = sentences.some(command.nodes, NAMED_MAX)
         facts = [sentences.saving(plan, command.saving_per_hour)]
         facts.append(f"moves {counted(len(command.moves), 'pod')}")
+        if types := [name for one in command.replacements for name in one.instance_types[:1]]:
+            facts.append(f"launches {sentences.some(types, NAMED_MAX)}")
         if command.risks:
             facts.append(f"risks: {', '.join(sorted({one.kind for one in command.risks}))}")
         out.say(f"{sentences.action(command)}: {nodes}", f"{number:3}. ")
@@ -184,6 +188,7 @@ def _changed_first(plan: Plan, receivers: set[str], gone_max: int | None) -> lis
     gone = [node for node in plan.nodes if node.removed_by is not None]
     gone.sort(key=lambda node: node.removed_by or 0)
     kept = [node for node in plan.nodes if node.removed_by is None]
+    kept.sort(key=lambda node: node.added_by is None)
     early = gone[:gone_max]
     filled = [node for node in kept if node.name in receivers]
     untouched = [node for node in kept if node.name not in receivers]
@@ -211,31 +216,30 @@ def _blockers(out: _Printer, plan: Plan) -> None:
     if not plan.blockers:
         return
     out.heading("Blockers, by money", "What lifting each one alone would save on top of this plan.")
-    for number, one in enumerate(out.first(sentences.ranked(plan), NOTED_MAX, "blocker"), 1):
+    for number, one in enumerate(out.first(plan.blockers, NOTED_MAX, "blocker"), 1):
         out.say(f"{one.kind} {one.name}: {sentences.worth(plan, one)}", f"{number:3}. ", "bold")
         nodes = sentences.some(one.nodes, out.limit(NAMED_MAX))
         out.rows([("why", one.reason), ("keeps", nodes), ("to lift", one.remedy)], 5, 10)
 
 
 def _stays(out: _Printer, plan: Plan) -> None:
-    groups: dict[str, list[tuple[str, str]]] = defaultdict(list)
+    groups: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    sizes: Counter[str] = Counter()
     for node in plan.nodes:
         if node.removed_by is None and node.added_by is None:
             reason, message = sentences.why_stays(node)
-            groups[reason].append((node.name, message))
-    if not groups:
-        return
-    out.heading("Why the remaining nodes stay", "For every gate of one: unmoor explain node/NAME")
-    told_max = None if sum(map(len, groups.values())) <= LISTED_MAX else out.limit(1)
-    largest_first = sorted(groups.items(), key=lambda group: -len(group[1]))
-    for reason, members in out.first(largest_first, NOTED_MAX, "reason"):
-        out.say(f"{reason} ({counted(len(members), 'node')})", "  ", "bold")
-        told = members[:told_max]
-        for name, message in told:
-            is_named = name in message.split()[:2]
-            out.say(message if is_named else f"{name}: {message}", "    - ")
-        if rest := [name for name, _ in members[len(told) :]]:
-            out.say(f"also {sentences.some(rest, NOTED_MAX)}", "    - ")
+            groups[reason][message].append(node.name)
+            sizes[reason] += 1
+    if groups:
+        out.heading("Why the remaining nodes stay", "For all details: unmoor explain node/NAME")
+    for reason, size in out.first(sizes.most_common(), NOTED_MAX, "reason"):
+        out.say(f"{reason} ({counted(size, 'node')})", "  ", "bold")
+        messages = list(groups[reason].items())
+        told = messages if size <= NOTED_MAX else messages[: out.limit(1)]
+        for message, names in told:
+            out.say(f"{sentences.some(names, out.limit(NOTED_MAX))}: {message}", "    - ")
+        if rest := [name for _, names in messages[len(told) :] for name in names]:
+            out.say(f"similar: {sentences.some(rest, NOTED_MAX)}", "    - ")
 
 
 def _warnings(out: _Printer, plan: Plan) -> None:

@@ -1,0 +1,160 @@
+"""The page of a plan in a real browser. `make screenshots` keeps the pictures for the README."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Literal
+
+import pytest
+import pytest_asyncio
+from click.testing import CliRunner
+from msgspec.structs import replace
+from playwright.async_api import Browser, Page, async_playwright, expect
+
+from hack import sample_cluster
+from tests.app.shown_plans import HOSTILE, halving, hostile
+from tests.tools import require
+from unmoor.app.cli import main
+from unmoor.app.plan_view.page import render
+from unmoor.lifecycle.planning.document import Totals
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+TILES = ".tile:not([hidden])"
+CONTRAST_MIN = 4.5
+"""WCAG 2, level AA."""
+LEAST_CONTRAST = """() => {
+  const numbers = (colour) => colour.match(/[\\d.]+/g).map(Number);
+  const linear = (c) => (c <= 0.04045 ? c / 12.92 : ((c + 0.055) / 1.055) ** 2.4);
+  const light = (rgb) =>
+    [0.2126, 0.7152, 0.0722].reduce((sum, weight, i) => sum + weight * linear(rgb[i] / 255), 0.05);
+  const behind = (one) => {
+    const colour = numbers(getComputedStyle(one).backgroundColor);
+    return colour[3] === 0 ? behind(one.parentElement) : colour;
+  };
+  const ratios = [...document.querySelectorAll("body *")]
+    .filter((one) => one.checkVisibility() && one.textContent)
+    .map((one) => light(numbers(getComputedStyle(one).color)) / light(behind(one)));
+  return Math.min(...ratios.map((ratio) => Math.max(ratio, 1 / ratio)));
+}"""
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def browser() -> AsyncIterator[Browser]:
+    chromium = require("chromium", "install it, on Debian with `apt-get install chromium`")
+    async with (
+        async_playwright() as playwright,
+        await playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"]) as one,
+    ):
+        yield one
+
+
+@pytest.fixture(scope="module")
+def sample() -> str:
+    path = os.path.relpath(sample_cluster.PATH)
+    result = CliRunner().invoke(main, ["plan", "--from", path, "-o", "html"])
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+@asynccontextmanager
+async def opened(browser: Browser, html: str, directory: Path) -> AsyncIterator[Page]:
+    """Open the page as a file; fail on any console message, error, dialog or other request."""
+    file = directory / "plan.html"
+    file.write_text(html)
+    seen: list[str] = []
+    async with await browser.new_page() as page:
+        page.on("console", lambda message: seen.append(message.text))
+        page.on("pageerror", lambda error: seen.append(error.message))
+        page.on("dialog", lambda dialog: seen.append(dialog.message))
+        page.on("request", lambda request: seen.append(request.url))
+        await page.goto(file.as_uri())
+        yield page
+    assert seen == [file.as_uri()]
+
+
+async def test_the_slider_moves_pods_there_and_back(browser: Browser, tmp_path: Path) -> None:
+    async with opened(browser, render(halving(4)), tmp_path) as page:
+        slider, position = page.get_by_role("slider"), page.locator("#position")
+
+        await slider.press("ArrowRight")
+        await expect(position).to_have_text("After 1 of 2: 3 nodes, 438 USD a month")
+        await expect(page.locator(TILES)).to_contain_text(["gone in #1", "80%", "40%", "40%"])
+        await expect(page.locator("#command")).to_contain_text("shop/web-0-0 -> node-1")
+        await page.get_by_label("Next step").click()
+        await expect(position).to_have_text("After 2 of 2: 2 nodes, 292 USD a month (estimate)")
+        await slider.press("Home")
+        await expect(position).to_have_text("Now: 4 nodes, 584 USD a month")
+        await expect(page.locator(TILES)).to_contain_text(["40%"] * 4)
+
+
+async def test_search_blockers_and_colours_change_the_map(browser: Browser, tmp_path: Path) -> None:
+    async with opened(browser, render(halving(4)), tmp_path) as page:
+        tiles = page.locator(".tile:visible")
+
+        await page.get_by_role("searchbox").fill("WEB-2-1 m5")
+        await expect(tiles).to_contain_text("node-2")
+        await expect(tiles).to_have_class("tile level-2")
+        await page.get_by_label("Colour by").select_option("cost")
+        await expect(tiles).to_have_class("tile level-0")
+        await page.get_by_role("searchbox").clear()
+        await page.locator("#blockers button").first.click()
+        await expect(tiles).to_contain_text("node-3")
+        await tiles.click()
+        await expect(page.locator("#node")).to_contain_text("nothing cheaper would do")
+        await page.locator("#blockers button").first.click()
+        await expect(tiles).to_have_count(4)
+
+
+async def test_hostile_names_stay_text(browser: Browser, tmp_path: Path) -> None:
+    async with opened(browser, render(hostile()), tmp_path) as page:
+        await page.get_by_label("Next step").click()
+        await page.locator(TILES).first.click()
+
+        assert await page.locator("#node h2").text_content() == f"{HOSTILE}node-0"
+        await expect(page.locator("img")).to_have_count(0)
+
+
+async def test_unknown_prices_and_missing_input_are_said(browser: Browser, tmp_path: Path) -> None:
+    plan, totals = halving(2), Totals(2, 2, None, None)
+    nodes = tuple(replace(one, price_per_hour=None, cpu=0, memory=0) for one in plan.nodes)
+    plan = replace(plan, nodes=nodes, before=totals, after=totals, bound=None, is_safe=False)
+    async with opened(browser, render(plan), tmp_path) as page:
+        await page.get_by_label("Next step").click()
+
+        await expect(page.locator("#position")).to_contain_text("price unknown (unverified)")
+        await expect(page.locator("#cautions")).to_contain_text("NOT SAFE")
+        assert "NaN" not in await page.inner_text("body")
+
+
+async def test_one_of_100000_pods_on_5000_nodes_is_found(browser: Browser, tmp_path: Path) -> None:
+    async with opened(browser, render(halving(5000, pods=20)), tmp_path) as page:
+        await expect(page.locator(TILES)).to_have_count(5000)
+        assert await page.locator("*").count() < 6000, "one element for a node, none for a pod"
+
+        await page.locator("#step").press("End")
+        await page.locator("#search").fill("shop/web-4998-19")
+
+        await expect(page.locator("#position")).to_contain_text("2,500 nodes")
+        await expect(page.locator(TILES)).to_contain_text(["node-4998gone", "node-499980%"])
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("width", [1280, 400])
+async def test_the_sample_is_readable(
+    browser: Browser, sample: str, tmp_path: Path, width: int, scheme: Literal["light", "dark"]
+) -> None:
+    async with opened(browser, sample, tmp_path) as page:
+        await page.set_viewport_size({"width": width, "height": 1190})
+        await page.emulate_media(color_scheme=scheme)
+        await expect(page.locator("#position")).to_contain_text("Now: 60 nodes")
+        await page.locator("#step").fill("3")
+        await page.locator("#step").blur()
+
+        assert await page.evaluate("document.documentElement.scrollWidth") <= width
+        assert await page.evaluate(LEAST_CONTRAST) >= CONTRAST_MIN
+        red = await page.evaluate("getComputedStyle(document.body).color.match(/\\d+/)[0]")
+        assert (int(red) > 127) == (scheme == "dark")
+        directory = Path(os.environ.get("UNMOOR_SCREENSHOTS", tmp_path))
+        await page.screenshot(path=directory / f"plan-{width}-{scheme}.png")
