@@ -322,15 +322,20 @@ class Run:
 
         A node or machine that says less than any of them comes before.
         """
-        company = self.company(wish)
-        offers = sorted(self._offers(wish, company), key=distance_of_offer)
-        there = min(self._answers(wish, company), key=distance, default=None)
+        answers, offers = self.destinations(wish)
+        there = min(answers, key=distance, default=None)
         if there is not None and (not offers or distance(there) < min(map(distance, offers))):
             offers.insert(0, there)
         if not offers:
             nothing = "there is no node, and no provisioner that could launch one"
             return (Refusal(Constraint.PROVISIONER, "", nothing),)
         return tuple(chain.from_iterable(offers))
+
+    def destinations(self, wish: Wish) -> tuple[list[Refusals], list[Refusals]]:
+        """Return what each node or machine says, and each provisioner, the nearest first."""
+        company = self.company(wish)
+        offers = sorted(self._offers(wish, company), key=distance_of_offer)
+        return list(self._answers(wish, company)), offers
 
     def _offers(self, wish: Wish, company: Company) -> list[Refusals]:
         """What provisioners say; those that the pod itself leaves out do not matter."""

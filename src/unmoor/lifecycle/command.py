@@ -59,11 +59,12 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.replacements import Coming, Creating, Failed, Recording
 from unmoor.lifecycle.step import Step, join, spoken
-from unmoor.model.disruption import Disruption, DisruptionPhase, LeftOut, MovedOwner
+from unmoor.model.disruption import Actual, Disruption, DisruptionPhase, LeftOut, MovedOwner
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import settling
+from unmoor.policy.costs import Costs
 from unmoor.policy.verdict import Verdict
 
 TOLD_MAX = 20
@@ -82,6 +83,7 @@ _FIELDS = {
     "launched": "launched",
     "homeless": "homeless",
     "moved": "moved",
+    "actual": "actual",
 }
 
 
@@ -172,7 +174,9 @@ def _turn(
             is_up = command.phase is DisruptionPhase.LAUNCHING
             facts = (replacements.waited(command, moment),) if is_up else ()
             moved = _newcomers(view, command, moment) if to is DisruptionPhase.DELETING else ()
-            return Step(effects=(_write(command, to, moment, facts=facts, moved=moved),))
+            actual = Costs(view).actual(command) if to is DisruptionPhase.DELETING else ()
+            patch = _write(command, to, moment, facts=facts, moved=moved, actual=actual)
+            return Step(effects=(patch,))
         case Emptied():
             message = command.status.message or report.emptied(command)
             patch = _write(command, DisruptionPhase.CANCELLED, moment, message=message)
@@ -245,11 +249,11 @@ def _write(
     *,
     message: str = "",
     facts: tuple[Fact, ...] = (),
-    **more: dict[str, Any] | tuple[Any, ...],
+    **more: dict[str, Any] | tuple[Any, ...] | Actual,
 ) -> Patch:
     """Write the status.
 
-    ``more``: what is added to ``left_out``, ``launched`` or ``homeless``, and all of ``moved``.
+    ``more``: what is added to ``left_out``, ``launched`` or ``homeless``; other fields whole.
     """
     status = reached(command, phase, moment)
     if message:

@@ -145,7 +145,7 @@ def advance(
             return Step(effects=(describe(machine, annotations=lacking, why=why),))
         supposed = lacking if memory is None or memory.keys() != lacking.keys() else memory
     if view.identity.is_observing:
-        machine, provisioner = _as_stamped(machine, provisioner, supposed)
+        machine, provisioner = as_stamped(machine, provisioner, supposed)
     machine = observing.as_supposed(view, machine)
     parts = [part(view, machine, provisioner, moment) for part in PARTS]
     step = written(machine, parts, moment)
@@ -153,7 +153,7 @@ def advance(
     return msgspec.structs.replace(step, effects=effects, memory=supposed or None)
 
 
-def _as_stamped(
+def as_stamped(
     machine: Machine, provisioner: Provisioner, stamps: dict[str, str]
 ) -> tuple[Machine, Provisioner]:
     """Return both as they would be, had we written on them what we compare by."""
@@ -182,6 +182,18 @@ def _mirrored(view: View, machine: Machine, parts: Sequence[Part]) -> tuple[Patc
     body = {"metadata": {"annotations": {names.VOLUNTARY_DISRUPTION: mark}}}
     why = f"its machine is {mark}" if mark else f"its machine is not {held} any more"
     return (patch_as_seen(node, body, why=why),)
+
+
+def applied(machine: Machine, parts: Sequence[Part], moment: Moment) -> Machine:
+    """Return the machine as it is once these parts are written."""
+    after = conditions.merged(
+        machine.status.conditions,
+        [one.condition for one in parts if one.condition is not None],
+        removed=[one.kind for one in parts if one.condition is None],
+        moment=moment,
+    )
+    status = msgspec.structs.replace(machine.status, conditions=after)
+    return msgspec.structs.replace(machine, status=status)
 
 
 def written(machine: Machine, parts: Sequence[Part], moment: Moment) -> Step[Any]:

@@ -130,17 +130,9 @@ def _plan(
     batch: Memory,
     moment: Moment,
 ) -> Step[Memory]:
-    moved = moving.find(view)
-    placing = [pod.key for pod in (*wanting.leaving, *(one.pod for one in moved))]
     refused, complaints = refusals.look(view, batch.refused, moment)
-    doubts = doubtful.doubts(view, refused, moment)
-    left = stock.in_stock(types, doubts.sold_out)
-    scene = batch.scenery.scene_of(view, left, placing=placing, doubts=doubts)
-    scene = moving.closed(recalling.reopened(view, scene), moved)
-    kept = moving.promised(view, scene, moved)
-    promised = nomination.promised(view, scene, wanting.pods) | kept
-    scene = msgspec.structs.replace(scene, promised=promised)
-    plan = _solve(batch.solver, scene, wanting.pods, [o.pod for o in moved if o.pod.key in kept])
+    batch = msgspec.structs.replace(batch, refused=refused)
+    scene, plan = planned(view, wanting, types, batch, moment)
     order = Order(view, scene, plan, wanting)
     result = order.result()
     said, told = report.events(view, wanting, result, batch.told, moment)
@@ -149,12 +141,29 @@ def _plan(
     return Step(
         effects=(*order.creates, *_nominated(result.places), *say_all(complaints), *said),
         memory=msgspec.structs.replace(
-            batch, began_at=None, latest_at=0.0, again_at=again_at, told=told, refused=refused
+            batch, began_at=None, latest_at=0.0, again_at=again_at, told=told
         ),
         verdicts=(*complaints, *wanting.verdicts, *report.verdicts(wanting, result)),
         wake_at=again_at,
         facts=(Fact("provisioner_scheduling_queue_depth", value=float(len(wanting.pods))),),
     )
+
+
+def planned(
+    view: View, wanting: Wanting, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
+) -> tuple[Scene, Plan]:
+    """Return what is there for the pods that need a place, and where they go."""
+    moved = moving.find(view)
+    placing = [pod.key for pod in (*wanting.leaving, *(one.pod for one in moved))]
+    doubts = doubtful.doubts(view, batch.refused, moment)
+    left = stock.in_stock(types, doubts.sold_out)
+    scene = batch.scenery.scene_of(view, left, placing=placing, doubts=doubts)
+    scene = moving.closed(recalling.reopened(view, scene), moved)
+    kept = moving.promised(view, scene, moved)
+    promised = nomination.promised(view, scene, wanting.pods) | kept
+    scene = msgspec.structs.replace(scene, promised=promised)
+    plan = _solve(batch.solver, scene, wanting.pods, [o.pod for o in moved if o.pod.key in kept])
+    return scene, plan
 
 
 def _solve(solver: Solver, scene: Scene, wanting: Sequence[Pod], moved: Sequence[Pod]) -> Plan:

@@ -214,6 +214,18 @@ def disruption() -> JSON:
         reason=form.string("Why, in a word.") | {"enum": [one.value for one in LeftOutReason]},
         message=form.string("The same in a sentence."),
     )
+    priced = form.object_of(
+        "A node or a machine.",
+        required=("name",),
+        name=form.string("Its name."),
+        priceUSDPerHour=form.string("What it cost then; absent when unknown."),
+        pods=form.integer("How many pods had to move from it."),
+    )
+    actual = form.object_of(
+        "What went and what had come for it, recorded when the deletion began.",
+        nodes=form.list_of(priced, "The nodes that were to be deleted."),
+        replacements=form.list_of(priced, "The replacements, as the cloud launched them."),
+    )
     status = form.object_of(
         "What has become of it.",
         phase=form.string("How far it has come.")
@@ -224,6 +236,7 @@ def disruption() -> JSON:
         launched=form.map_of(form.string(), "Replacements that have been there, by name: uids."),
         moved=form.list_of(_owner(), "Who owns pods that came to its nodes before its last look."),
         homeless=form.map_of(form.string(), "Moved pods without a place, by their owner's uid."),
+        actual=actual,
         startedAt=form.time("When its nodes were marked first."),
         finishedAt=form.time("When it was over."),
     )

@@ -118,6 +118,21 @@ class LeftOut(Struct):
     message: str = ""
 
 
+class Priced(Struct):
+    """A node or machine, its price ("" when unknown), and how many pods had to move from it."""
+
+    name: str
+    price_usd_per_hour: str = field(default="", name="priceUSDPerHour")
+    pods: int = 0
+
+
+class Actual(Struct):
+    """What went and what had come for it, recorded when the deletion began."""
+
+    nodes: tuple[Priced, ...] = ()
+    replacements: tuple[Priced, ...] = ()
+
+
 class DisruptionStatus(Struct):
     """What became of it. ``left_out``: nodes that were let go again, by name.
 
@@ -137,6 +152,7 @@ class DisruptionStatus(Struct):
     homeless: dict[str, str] = {}
     started_at: datetime | None = None
     finished_at: datetime | None = None
+    actual: Actual | None = None
 
 
 class Disruption(Object):

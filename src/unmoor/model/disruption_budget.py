@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from unmoor.model.base import Object, Struct
+from unmoor.model.base import Condition, Object, Struct
 from unmoor.model.selector import LabelSelector
 
 
@@ -30,6 +30,7 @@ class PodDisruptionBudgetStatus(Struct):
     desired_healthy: int = 0
     expected_pods: int = 0
     disrupted_pods: dict[str, datetime] = {}
+    conditions: tuple[Condition, ...] = ()
 
 
 class PodDisruptionBudget(Object):

@@ -117,6 +117,12 @@ def left(
     return found
 
 
+def counts(look: Look, provisioner: str) -> tuple[int, int]:
+    """Return how many nodes a provisioner's budgets count, and how many use them up."""
+    found = _census(look)
+    return found.nodes[provisioner], found.going[provisioner]
+
+
 class _Room:
     """How many more may go, as it is used up."""
 

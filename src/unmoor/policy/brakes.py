@@ -19,7 +19,7 @@ from collections.abc import Iterator
 
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import DISRUPTIONS, NODES
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, later, rfc3339
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted, named
 from unmoor.policy import settling
@@ -75,7 +75,8 @@ def _homeless(view: View, moment: Moment) -> Iterator[str]:
     """As long as R3 waits for moved pods, so long their having no place counts afterwards."""
     limit_s = view.settings.cadence.moved_pods_limit_s
     for command in view.sorted(DISRUPTIONS):
-        if not moment.is_recent(command.status.finished_at, limit_s):
+        ended = command.status.finished_at
+        if ended is None or not moment.is_recent(ended, limit_s):
             continue
         if not settling.has_moved(view, command):
             continue
@@ -84,5 +85,6 @@ def _homeless(view: View, moment: Moment) -> Iterator[str]:
                 yield (
                     f"pod {one.unplaceable}, moved by {command.name}, has no place: make room for "
                     f"it, or wait until {limit_s:g} s after that command"
+                    f" (until {rfc3339(later(ended, limit_s))})"
                 )
                 return

@@ -33,6 +33,7 @@ EXPIRED = "Expired"
 REASONS = (UNDERUTILIZED, EMPTY, DRIFTED, EXPIRED)
 """Those of Karpenter, and ours for expiration, which asks no budget there."""
 BUDGETS_MAX = 50
+WINDOWS_MAX = 1_000
 PERCENT_MOST = 100
 FIELDS = 5
 """Of a schedule: minute, hour, day of the month, month, day of the week."""
@@ -117,6 +118,29 @@ def least(budgets: Iterable[Budget], reason: str, nodes: int, now: datetime) -> 
         amount(tightest, nodes),
         f"a budget allows {tightest.nodes} of {nodes} nodes to be going{window}",
     )
+
+
+def next_allowed(
+    provisioner: Provisioner, reason: str, nodes: int, going: int, now: datetime
+) -> datetime | None:
+    """Return the first time from ``now`` on at which one more than ``going`` nodes may go.
+
+    None when waiting does not help, or not within ``WINDOWS_MAX`` windows.
+    """
+    found, errors = budgets_of(provisioner)
+    if errors:
+        return None
+    spent = [one for one in found if is_for(one, reason) and amount(one, nodes) <= going]
+    at = now
+    for _ in range(WINDOWS_MAX):
+        active = next((one for one in spent if is_active(one, at)), None)
+        if active is None:
+            return at
+        if active.schedule is None or active.duration is None:
+            break
+        hits = CronSim(_fields(active.schedule), later(at.astimezone(UTC), 1), reverse=True)
+        at = later(next(hits, at), duration.parse(active.duration) + 1)  # its end is within it
+    return None
 
 
 def is_for(budget: Budget, reason: str) -> bool:

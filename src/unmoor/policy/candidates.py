@@ -243,7 +243,7 @@ def _budgets_of(
             continue
         names_of = tuple(f"{one.namespace}/{one.name}" for one in budgets)
         is_two = len(budgets) > 1
-        if names_of in told or not (is_two or any(drain.is_exhausted(b, pod) for b in budgets)):
+        if names_of in told or not drain.is_held(pod, budgets):
             continue
         told.add(names_of)
         message = drain.about_budgets(pod, budgets)

@@ -199,6 +199,11 @@ def is_exhausted(budget: PodDisruptionBudget, pod: Pod) -> bool:
     return budget.status.disruptions_allowed <= 0
 
 
+def is_held(pod: Pod, budgets: tuple[PodDisruptionBudget, ...]) -> bool:
+    """True when the budgets over a pod would refuse it now; several always do."""
+    return len(budgets) > 1 or any(is_exhausted(one, pod) for one in budgets)
+
+
 def about_budgets(pod: Pod, budgets: tuple[PodDisruptionBudget, ...]) -> str:
     """Say for a person which budget holds a pod, with its numbers and what would lift it."""
     name = f"{pod.namespace}/{pod.name}"

@@ -20,9 +20,9 @@ from unmoor.model import names
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.machine import MACHINE_DRIFTED
-from unmoor.model.moment import Moment
+from unmoor.model.moment import Moment, later, rfc3339
 from unmoor.policy import budgets, graceful
-from unmoor.policy.candidates import BLOCKED
+from unmoor.policy.candidates import BLOCKED, judge
 from unmoor.policy.command import Candidate, Found, Judged, Proposal, refused, wanted
 from unmoor.policy.graceful import Way
 from unmoor.policy.look import Look
@@ -90,7 +90,7 @@ def _in_vain(look: Look, found: Found) -> Found:
         for made in command.spec.replacements
     }
     held: dict[tuple[str, str], str] = {}
-    for one in found.candidates:
+    for one in _drifted_among(look, made_by) if found.candidates else ():
         command = made_by.get(one.machine.name)
         if command is not None and (words := _born_drifted(look, one, command)) is not None:
             held.setdefault((one.provisioner.name, _way(one)), words)
@@ -102,6 +102,15 @@ def _in_vain(look: Look, found: Found) -> Found:
         Reason.BORN_DRIFTED,
         BLOCKED,
     )
+
+
+def _drifted_among(look: Look, machines: Iterable[str]) -> list[Candidate]:
+    """The candidates among these machines, also where the look is about other nodes only."""
+    view = look.view
+    there = filter(None, map(view.machine, machines))
+    nodes = {node.name: node for one in there for node in view.nodes_of(one.provider_id)}
+    judged = (judge(view, nodes[name], Method.DRIFT, wants, look.moment) for name in sorted(nodes))
+    return [one.candidate for one in judged if one.candidate is not None]
 
 
 def _born_drifted(look: Look, one: Candidate, command: Disruption) -> str | None:
@@ -118,6 +127,7 @@ def _born_drifted(look: Look, one: Candidate, command: Disruption) -> str | None
         f"{', '.join(node.name for node in command.spec.nodes)} by {command.name}, and has drifted "
         f"in the same way; whoever makes machines does not give them what is asked for, so another "
         f"one is tried {round(for_s / 60)} minutes after it, or at once when it is deleted"
+        f" (held until {rfc3339(later(born, for_s))})"
     )
 
 

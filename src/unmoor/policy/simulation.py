@@ -120,6 +120,11 @@ class Simulation:
         """How many answers so far were neither remembered nor vouched for by a witness."""
         return self._what_if.simulated
 
+    @property
+    def scene(self) -> Scene:
+        """What is simulated, with the pods that wait already placed."""
+        return self._what_if.scene
+
     def beside(self, gone: Collection[str]) -> Simulation:
         """Return the same, as if these nodes were gone already, and their pods elsewhere."""
         return Simulation(self._what_if, self.types, gone, self.loaded)

@@ -19,7 +19,7 @@ from unmoor.engine.bulk.prices import Prices
 from unmoor.engine.defaulted import with_all_types
 from unmoor.engine.plan import NewMachine, Plan
 from unmoor.engine.pricing import cheapest_of
-from unmoor.engine.refusal import Refusal
+from unmoor.engine.refusal import Refusal, Refusals
 from unmoor.engine.scene import Template
 from unmoor.engine.wish import Wish
 from unmoor.model import names
@@ -68,6 +68,15 @@ class Explainer:
             self._of_class[ask.number] = self._replayed.explain(ask.wish)
         return self._of_class[ask.number]
 
+    def destinations(self, key: Key) -> tuple[list[Refusals], list[Refusals]]:
+        """Return the reasons of every node, and of every provisioner or else the pod's own."""
+        if key not in self._left:
+            return [], [self._known[key]]
+        nodes, offers = self._replayed.destinations(self._ask(key).wish)
+        if not nodes and not offers:
+            return [], [self.of(key)]
+        return [one for one in nodes if one], [one for one in offers if one]
+
     def _ask(self, key: Key) -> Ask:
         return self._greedy.crowd.ask(*self._left[key])
 
@@ -108,6 +117,10 @@ class Reasons(Mapping[Key, tuple[Refusal, ...]]):
             self._looks += looks
             self._found[key] = explainer.of(key)
         return self._found[key]
+
+    def destinations(self, key: Key) -> tuple[list[Refusals], list[Refusals]]:
+        """Return :meth:`Explainer.destinations`, whatever it takes."""
+        return self._explainer().destinations(key)
 
     def begin_anew(self) -> None:
         """Have as many looks again for those that were not asked for yet."""

@@ -99,14 +99,8 @@ class Projection(View):
 
     def set_conditions(self, machine: Machine, parts: list[disruption_conditions.Part]) -> None:
         """Set the conditions that these parts have, and remove those that they have not."""
-        after = conditions.merged(
-            machine.status.conditions,
-            [one.condition for one in parts if one.condition is not None],
-            removed=[one.kind for one in parts if one.condition is None],
-            moment=self.moment,
-        )
-        if after != machine.status.conditions:
-            self.put(replace(machine, status=replace(machine.status, conditions=after)))
+        if (after := disruption_conditions.applied(machine, parts, self.moment)) != machine:
+            self.put(after)
 
     def carry_out(self, command: Command, duration_s: float) -> dict[str, Node]:
         """Do what a command says. Return its replacements' nodes, by their names in its plan."""

@@ -1,0 +1,85 @@
+"""``unmoor explain``: why a node, pod, provisioner or disruption is where it is.
+
+Must not: write to a cluster, or decide anything (``lifecycle.explaining``).
+"""
+
+from __future__ import annotations
+
+import importlib
+from difflib import get_close_matches
+from typing import TYPE_CHECKING
+
+import click
+
+from unmoor.app.cli.command import Command, Failure, output_option
+from unmoor.app.cli.source import Source, read_survey, source_options
+
+if TYPE_CHECKING:
+    from unmoor.model.snapshot import View
+
+_KINDS = {kind: kind for kind in ("node", "pod", "provisioner", "disruption")} | {
+    "no": "node",
+    "po": "pod",
+    "nodepool": "provisioner",
+    "nodegroup": "provisioner",
+}
+"""What may be typed, and the module of ``lifecycle.explaining`` that answers."""
+COMPARED_MAX = 5_000
+"""Among so many names a misspelt one is looked for."""
+
+
+@click.command(
+    cls=Command,
+    examples=(
+        "unmoor explain node/ip-10-0-1-17",
+        "unmoor explain pod/shop/cart-0 --from cluster.json.gz",
+        "unmoor explain nodepool/default -o json",
+    ),
+)
+@click.argument("target", metavar="OBJECT", nargs=-1, required=True)
+@source_options
+@output_option
+def explain(target: tuple[str, ...], source: Source, output: str) -> None:
+    """Say why a node stays or goes, or why a pod has no place. Changes nothing.
+
+    OBJECT is node/NAME, pod/NAMESPACE/NAME, provisioner/NAME (or nodepool/NAME), or
+    disruption/NAME. The answer comes first, then every check in the controller's order, with what
+    would lift a refusal and when it lapses.
+    """
+    from unmoor.app import report_text  # noqa: PLC0415 - heavy
+    from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
+    from unmoor.lifecycle.explaining.vocabulary import translated  # noqa: PLC0415
+
+    typed, *parts = "/".join(target).split("/")
+    kind = _KINDS.get(typed.lower().removesuffix("s"))
+    if kind is None or not all(parts) or len(parts) != 1 + (kind == "pod"):
+        raise click.UsageError(
+            f"cannot explain {' '.join(target)!r}: write node/NAME, pod/NAMESPACE/NAME, "
+            "provisioner/NAME, nodepool/NAME or disruption/NAME"
+        )
+    module = importlib.import_module(f"unmoor.lifecycle.explaining.{kind}")
+    with without_gc():
+        survey = read_survey(source)
+        view, moment = survey.store, survey.moment
+        subject = _find(view, kind, typed, parts, survey.warnings())
+        found = translated(view, module.explain(view, moment, subject))
+        report_text.show(survey, output, found, report_text.of_explanation(found, moment.wall))
+
+
+def _find(view: View, kind: str, typed: str, parts: list[str], warnings: list[str]) -> object:
+    from unmoor.model.kinds import KINDS  # noqa: PLC0415 - heavy
+    from unmoor.model.wording import named  # noqa: PLC0415
+
+    resource, wanted = KINDS[kind.capitalize()], "/".join(parts)
+    namespace, _, name = wanted.rpartition("/")
+    # A NodePool that shares its name with a Provisioner is read under a longer one.
+    if typed.lower().startswith("nodepool") and (pool := view.provisioner(f"{name}.nodepool")):
+        return pool
+    if (found := view.get(resource, name, namespace)) is not None:
+        return found
+    if problem := view.broken(resource).get((namespace, name)):
+        raise Failure(f"{typed}/{wanted} cannot be read: {problem}")
+    known = sorted("/".join(filter(None, key)) for key in view.all(resource))
+    close = [one for one in known if name in one] or get_close_matches(wanted, known[:COMPARED_MAX])
+    hint = f"did you mean {named((*close,))}?" if close else f"found: {named((*known,)) or 'none'}"
+    raise Failure(f"there is no {typed}/{wanted}; {hint}", warnings)
