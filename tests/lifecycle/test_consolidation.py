@@ -18,11 +18,12 @@ from tests.lifecycle.replacing import (
     first_command,
     is_free,
     joins,
+    replacement,
 )
 from tests.policy.underused import LARGE, SMALL, TYPES, consolidated, node, pod
 from unmoor.model import names
 from unmoor.model.base import Object
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Actual, Disruption, DisruptionPhase, Priced
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.settings import Settings
 
@@ -254,3 +255,20 @@ def test_what_did_not_hold_is_not_tried_again_at_once_but_a_minute_later() -> No
 
     world.run(*ROWS, for_s=40)
     assert deleted_nodes(world) == ["a"]
+
+
+def test_the_ledger_has_what_was_really_launched_and_moved() -> None:
+    world = world_of(node("a", LARGE), pod("web-1", "a"), nodes="a")
+    world.run(*ROWS, for_s=QUIET_S + 3)
+    launched = replacement(world)
+    assert launched is not None
+    dearer = {names.INSTANCE_TYPE: "medium", names.ZONE: "test-zone-1"}
+    world.put(builders.changed(launched, metadata__labels=launched.metadata.labels | dearer))
+    world.put(pod("late-1", "a", "100m"))
+
+    joins(world)
+    world.run(*ROWS, for_s=60)
+
+    done = first_command(world)
+    assert (done.spec.saving_per_hour, done.spec.moved_pods) == ("1.5", 1)
+    assert done.status.actual == Actual((Priced("a", "1.6", 2),), (Priced(launched.name, "0.2"),))

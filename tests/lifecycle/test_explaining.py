@@ -9,6 +9,7 @@ import pytest
 
 from tests import builders
 from tests.builders import NOW, at, budget, changed, disruption
+from tests.engine.scenes import instance_type
 from tests.policy.underused import HELD, LARGE, MEDIUM, SMALL, consolidated, look, node, pod
 from unmoor.lifecycle import deprovisioning
 from unmoor.lifecycle.effects import Create
@@ -164,9 +165,7 @@ def test_a_removable_node_has_its_saving_and_moves_and_waits_for_a_running_comma
 
 def test_a_node_that_can_only_go_with_others_is_not_said_to_stay_for_certain() -> None:
     both = (A, node("b"), pod("web-1", "a", cpu="20"), pod("api-1", "b", cpu="20"))
-    huge = changed(SMALL, allocatable={**SMALL.allocatable, "cpu": 64_000})
-    dear = tuple(changed(one, price_usd_per_h=2.0) for one in huge.offerings)
-    types = (changed(huge, offerings=dear), LARGE)
+    types = (LARGE, instance_type("huge", cpu=64, memory_gib=256, pods=100, price=2.0))
 
     assert controller_acts(*both, types=types)
     assert explained(*both, types=types).outcome == "stays-alone"

@@ -17,6 +17,7 @@ from tests.lifecycle.worlds import the_machine
 from tests.policy import test_graceful as graceful
 from tests.policy.underused import TYPES, consolidated, going, look, pod, verdict_on
 from unmoor.lifecycle.effects import AnyEffect, Create
+from unmoor.lifecycle.explaining.timing import stated_end
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.disruption import DisruptionPhase, Replacement
@@ -91,7 +92,7 @@ def fleet(of: Method) -> World:
     return world
 
 
-def made_instead(reason: str, after_s: float = 0.0) -> Proposal:
+def made_instead(reason: str, after_s: float = 0.0, only: str = "ab") -> Proposal:
     """Node a was made in place of node old, because of ``reason``; b has drifted as a has."""
     command = builders.disruption(
         "drift-1", nodes=("old",), method="drift", phase=DisruptionPhase.SUCCEEDED
@@ -102,7 +103,15 @@ def made_instead(reason: str, after_s: float = 0.0) -> Proposal:
     mine, machine = graceful.due("a", Method.DRIFT)
     machine = changed(machine, metadata__creation_timestamp=builders.NOW)
     others = graceful.due("b", Method.DRIFT, -3600)
-    return graceful.proposed(Method.DRIFT, mine, machine, others, command, after_s=after_s)
+    seen = look(graceful.OWNER, mine, machine, others, command, after_s=after_s)
+    seen.roster.narrow(lambda one: one.name in only)
+    return graceful.PROPOSE[Method.DRIFT](seen)
+
+
+def test_a_look_at_one_node_knows_that_another_was_born_drifted() -> None:
+    told = verdict_on(made_instead("AMIDrift: image ami-1 -> ami-2", only="b"), "b")
+
+    assert (told.reason, stated_end(told.message)) == (Reason.BORN_DRIFTED, builders.at(1800))
 
 
 @pytest.mark.parametrize(

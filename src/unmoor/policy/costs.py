@@ -13,13 +13,13 @@ from math import isfinite
 
 from unmoor.model import names
 from unmoor.model.disruption import Actual, Disruption, Priced
+from unmoor.model.instance import price_at
 from unmoor.model.machine import Machine
 from unmoor.model.money import usd
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 from unmoor.policy.simulation import is_moved
-from unmoor.model.instance import price_at
 
 
 def parse_usd(text: str) -> float | None:

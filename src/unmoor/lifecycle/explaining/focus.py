@@ -8,13 +8,10 @@ Must not: change what a method says of a node.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import cached_property
 
-from msgspec.structs import replace
-
 from unmoor.lifecycle import disruption_conditions, doubtful
-from unmoor.model.kinds import NODES
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
