@@ -67,7 +67,7 @@ def ttl(seconds: int) -> Any:
 
 SLOW = changed(DONE, spec__replacements=(Replacement("new"),), status__started_at=at(-3000))
 DEADLINE = node("a", annotations={names.DRAIN_DEADLINE: "5m"})
-ZONAL = (*node("a"), *node("b", labels={names.ZONE: "test-zone-2"}))
+ZONAL: tuple[Any, ...] = (*node("a"), *node("b", labels={names.ZONE: "test-zone-2"}))
 ZONAL += tuple(pod(f"web-{on}", on, spec=apart(names.ZONE)) for on in "ab")
 CASES: list[tuple[str, Any, Any, Any]] = [
     ("pdb-never-allows", two(), most(0), most(1)),

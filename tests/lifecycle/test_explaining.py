@@ -96,7 +96,10 @@ def test_a_node_that_the_controller_keeps_stays_for_the_reason(reason: str) -> N
 OWNER = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
 DONE = disruption(nodes=("old",), phase=DisruptionPhase.SUCCEEDED, finished_at=NOW)
 EMPTY = (*builders.machine().status.conditions, builders.condition(MACHINE_EMPTY, since=NOW))
-TIMED = {"annotations": {names.DO_NOT_DISRUPT: "1h"}, "status": {"startTime": rfc3339(NOW)}}
+TIMED: dict[str, Any] = {
+    "annotations": {names.DO_NOT_DISRUPT: "1h"},
+    "status": {"startTime": rfc3339(NOW)},
+}
 AGE_S = int((NOW - builders.LONG_AGO).total_seconds())
 LAPSING: dict[str, tuple[Any, ...]] = {
     "paused": (
