@@ -178,3 +178,8 @@ def test_openshifts_namesakes_are_not_ours() -> None:
     survey = surveyed(obj("Node", "cluster") | {"apiVersion": "config.openshift.io/v1"}, *ITEMS)
     assert survey.store.node("cluster") is None
     assert "1 Node.config.openshift.io" in " ".join(survey.notes)
+
+
+def test_a_placeholder_time_does_not_date_the_dump() -> None:
+    odd = obj("Namespace", "x", {"creationTimestamp": "9999-12-31T23:59:59Z"})
+    assert surveyed(odd, *ITEMS).moment == surveyed(*ITEMS).moment

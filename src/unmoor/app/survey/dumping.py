@@ -50,7 +50,7 @@ def text_of(found: Inventory, anonymiser: Anonymiser | None = None) -> bytes:
                 annotations[key] = hashes[annotations[key]]
         if hashes:
             annotations.pop(names.MADE_FROM, None)  # records the fields that were just removed
-        lines.append(msgspec.json.encode(body))
+        lines.append(msgspec.json.encode(body, order="sorted"))
     header = msgspec.json.encode(_header(found, anonymiser))
     opening = b'{"apiVersion":"v1","kind":"List","unmoor":%b,"items":[\n' % header
     return opening + b",\n".join(lines) + b"\n]}\n"

@@ -35,6 +35,8 @@ READ: dict[str, Resource[Any]] = {
 """The kinds that are read, by name."""
 UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 PROGRESS_OBJECTS = 2_000
+PLAUSIBLE_YEARS = range(2000, 2200)
+"""A time outside these is a placeholder, and does not date a dump."""
 _KIND_OF = {one.type: kind for kind, one in READ.items()}
 _TIMES = ("start_time", "last_pod_event_time", "finished_at")
 
@@ -179,8 +181,8 @@ class Inventory:
             node = getattr(getattr(obj, "spec", None), "node_name", "")
             ref = resource.ref(meta.name, meta.namespace, meta.uid)
             return Broken(ref, meta.resource_version, problem, node=node)
-        if times:
-            self.newest = max(self.newest or times[0], *times)
+        if times and (newest := max(times)).year in PLAUSIBLE_YEARS:
+            self.newest = max(self.newest or newest, newest)
         namespace = (meta.namespace or "default") if resource.is_namespaced else ""
         if meta.uid and namespace == meta.namespace:
             return obj

@@ -1,0 +1,58 @@
+"""A real API server under the reader role, and what a real kubectl prints, give the same view."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.app.survey.dumps import claimed, going, pool
+from tests.app.test_rbac import DEPLOY
+from tests.controlplane import ControlPlane
+from unmoor.app.cli.source import Source, read_survey
+from unmoor.app.survey import from_files, v1
+from unmoor.model import kinds
+
+pytestmark = pytest.mark.e2e
+
+
+def install_v1beta1(plane: ControlPlane) -> None:
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    for kind in (v1.NODE_POOLS, v1.NODE_CLAIMS):
+        spec = {
+            "group": kind.group,
+            "scope": "Cluster",
+            "names": {"kind": kind.kind, "plural": kind.plural},
+            "versions": [{"name": "v1beta1", "served": True, "storage": True, "schema": schema}],
+        }
+        head = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+        plane.create({**head, "metadata": {"name": f"{kind.plural}.{kind.group}"}, "spec": spec})
+    plane.kubectl("wait", "--for=condition=Established", "crd", "--all")
+
+
+def test_every_way_of_reading_agrees(tmp_path: Path) -> None:
+    with ControlPlane(components=()) as plane:
+        plane.kubectl("apply", "-f", str(DEPLOY / "rbac-reader.yaml"))
+        plane.kubectl(
+            "create", "clusterrolebinding", "r", "--clusterrole=unmoor-reader", "--user=r"
+        )
+        install_v1beta1(plane)
+        node, claim = claimed("a")
+        beta = {"apiVersion": "karpenter.sh/v1beta1"}
+        plane.create(node, claim | beta, pool() | beta)
+        config = json.loads(
+            plane.kubectl("config", "view", "--flatten", "--minify", "-ojson").stdout
+        )
+        config["users"][0]["user"]["as"] = "r"
+        (tmp_path / "config").write_text(json.dumps(config))
+
+        live = read_survey(Source(kubeconfig=str(tmp_path / "config")))
+        assert (live.unread, live.left_out, going(live)) == ((), (), "consolidation/delete a")
+
+        for form in ("-ojson", "-oyaml"):
+            pools = plane.kubectl("get", "nodepools,nodeclaims", form).stdout
+            for command in (("get", "nodes,pods,pdb"), ("cluster-info", "dump")):
+                (tmp_path / "dump").write_text(plane.kubectl(*command, "-A", form).stdout + pools)
+                saved = from_files([tmp_path / "dump"])
+                assert saved.left_out == ()
+                for kind in (kinds.NODES, kinds.MACHINES, kinds.PROVISIONERS):
+                    assert saved.store.sorted(kind) == live.store.sorted(kind)
