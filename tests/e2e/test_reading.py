@@ -54,5 +54,5 @@ def test_every_way_of_reading_agrees(tmp_path: Path) -> None:
                 (tmp_path / "dump").write_text(plane.kubectl(*command, "-A", form).stdout + pools)
                 saved = from_files([tmp_path / "dump"])
                 assert saved.left_out == ()
-                for kind in (kinds.NODES, kinds.MACHINES, kinds.PROVISIONERS):
+                for kind in (kinds.KINDS[name] for name in ("Node", "Machine", "Provisioner")):
                     assert saved.store.sorted(kind) == live.store.sorted(kind)
