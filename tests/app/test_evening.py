@@ -14,7 +14,7 @@ from unmoor.model.snapshot import View
 
 
 def command(name: str, phase: DisruptionPhase, saving: str = "0.25") -> Any:
-    made = builders.disruption(name, phase=phase)
+    made = builders.disruption(name, method=name.partition("-")[0], phase=phase)
     spec = builders.changed(made.spec, saving_per_hour=saving, moved_pods=3)
     return builders.changed(made, spec=spec)
 
@@ -47,7 +47,7 @@ def test_only_what_consolidation_has_done_is_saved() -> None:
         command("consolidation-1", DisruptionPhase.SUCCEEDED),
         command("consolidation-2", DisruptionPhase.SUCCEEDED),
         command("consolidation-3", DisruptionPhase.CANCELLED),
-        command("emptiness-1", DisruptionPhase.SUCCEEDED, ""),
+        command("emptiness-1", DisruptionPhase.SUCCEEDED),
     )
 
     assert str(evening.saved(view)) == "consolidation: 2 commands save 0.5 USD/h and moved 6 pods"

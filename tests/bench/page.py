@@ -159,10 +159,6 @@ WHY = {
     ("consolidation", "longest pause beside a later look"): _SHARED,
     ("living", "300 nodes, our way: times the bound after 10"): _BOUND,
     ("living", "1,000 nodes, our way: times the bound after 10"): _BOUND,
-    ("living", "100 nodes, our way: unplanned machines"): (
-        "provisioning buys it in the middle of a drain, for a pod that is yet to be evicted and "
-        "would have found a place"
-    ),
     ("living", "300 nodes, our way: moves per USD/h saved"): _PEER_MOVES,
     ("living", "1,000 nodes, our way: moves per USD/h saved"): _PEER_MOVES,
     ("engine-changed", "both"): (

@@ -93,7 +93,8 @@ def test_what_may_go_is_counted_at_each_look_and_not_during_a_command() -> None:
     }
 
     assert counted["emptiness"] == 2
-    assert world.step(DEPROVISIONING, "all").facts == ()
+    during = {fact.name for fact in world.step(DEPROVISIONING, "all").facts}
+    assert during == {"deprovisioning_paused", "deprovisioning_running_commands"}
 
 
 def test_r2_every_node_is_cordoned_with_the_commands_name_in_one_patch() -> None:

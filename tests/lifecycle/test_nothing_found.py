@@ -73,3 +73,22 @@ def test_when_it_finds_something_again_that_is_what_counts() -> None:
     world.wait(300)
 
     assert said(world) == ("AMIDrift", "image ami-2 -> ami-3")
+
+
+@pytest.mark.parametrize("what", NOTHING)
+def test_a_drifted_node_is_held_until_it_finds_something_again(what: str) -> None:
+    selector, other = NOTHING[what]
+    world = world_of(cloud=msgspec.structs.replace(AS_LAUNCHED, **other))
+    assert drift(world) is not None
+    found, world.selection = world.selection, without(what)
+    world.wait(300)
+    world.run(NODE_TEMPLATE, CONDITIONS, DEPROVISIONING, for_s=30, tick_s=5)
+
+    assert world.names("Disruption") == []
+    [words] = {event.message for event in world.events("DeprovisioningBlocked")}
+    assert f"awsnodetemplate/default selects nothing by {selector}" in words
+
+    world.selection = found
+    world.wait(300)
+    world.run(NODE_TEMPLATE, CONDITIONS, DEPROVISIONING, for_s=30, tick_s=5)
+    assert len(world.names("Disruption")) == 1

@@ -10,6 +10,7 @@ import pytest
 from tests import builders
 from tests.builders import disruption
 from tests.lifecycle.driver import Row, World
+from tests.policy.test_graceful import due
 from tests.policy.underused import SMALL, consolidated, node, pod
 from unmoor.lifecycle import steering
 from unmoor.lifecycle.effects import Patch
@@ -21,6 +22,7 @@ from unmoor.model.node import Node
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import Identity
 from unmoor.model.taint import Taint
+from unmoor.policy.verdict import Method
 
 STEERING = Row("steering", steering.advance, lambda _: ["all"])
 SPARE = Taint(key="example.com/spare", effect="PreferNoSchedule")
@@ -249,3 +251,10 @@ def test_a_cancelled_command_has_moved_nobody() -> None:
     here.put(pod("web-2", "h"))
     end(here, DisruptionPhase.CANCELLED)
     assert landed(here) == {}
+
+
+def test_of_a_long_roll_those_that_go_next_bear_the_taint() -> None:
+    fleet = [one for i in range(52) for one in due(f"n{i:02}", Method.DRIFT, since_s=-60 - i)]
+    here = World(consolidated(consolidation=None), *fleet, running(method="drift"))
+    here.run(STEERING, for_s=3)
+    assert [one.name for one in here.view.sorted(NODES) if not one.is_going_soon] == ["n00", "n01"]

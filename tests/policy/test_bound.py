@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests import builders
 from tests.bench.converging import mix_of
 from tests.bench.planned import Played
 from tests.builders import IDENTITY, moment
@@ -232,3 +233,13 @@ def test_no_consolidation_ends_below_it(seed: int) -> None:
         played.carry_out(command)
 
     assert rough <= exact <= played.price_usd_per_h() + 1e-6
+
+
+def test_a_passing_reason_does_not_hide_a_lasting_one() -> None:
+    kept = builders.changed(
+        pod("web-1", "a"),
+        metadata__labels={"app": "web"},
+        metadata__annotations={names.DO_NOT_EVICT: "true"},
+    )
+
+    assert bounds(node("a", BIG), kept, HELD) == pytest.approx((1.6, 1.6, 1.6))

@@ -124,7 +124,6 @@ def test_who_cannot_be_read_is_taken_for_small() -> None:
     assert largest_first.size_of(pod("odd-1", "a", cpu="many")) == 0
 
 
-def test_what_is_forgotten_is_found_out_again() -> None:
-    wishes = largest_first.Wishes(most=2)
-    pods = [pod(f"web-{cores}", "a", cpu=str(cores)) for cores in (1, 2, 3, 1, 2, 3)]
-    assert [wishes.of(one)["cpu"] for one in pods] == [1000, 2000, 3000] * 2
+def test_pods_of_one_name_have_each_their_own_size() -> None:
+    pods = [pod("web-1", "a", cpu=str(cores)) for cores in (1, 2, 4, 1)]
+    assert [largest_first.size_of(one) for one in pods] == [20, 22, 24, 20]

@@ -24,11 +24,12 @@ TAKEN_BACK = "who-uncordons-gets-the-node-back-and-the-replacement-goes"
 ROLLED = "a-new-image-rolls-a-fleet"
 BOUGHT = "a-machine-for-pods-that-wait"
 LOST = "node-taken-away"
-OBSERVED = "what-is-observed-is-recorded-and-not-done"
 BROKEN = "a-broken-provisioner-says-why"
 HOPELESS = "a-pod-that-fits-nowhere-is-told-why"
 ODD = "odd"
 """Not a scenario: what no other story has."""
+STANDING = "standing"
+"""Nor is this: it ends while an observed command stands."""
 
 MOVED: list[tuple[str, str, dict[str, str]]] = [
     # spec 10.1, in its order: the story, the metric, and labels of a sample that is not 0 after it
@@ -126,7 +127,7 @@ MOVED: list[tuple[str, str, dict[str, str]]] = [
         {"method": "Create", "error": "insufficient-capacity"},
     ),
     # ours
-    (OBSERVED, "deprovisioning_observed_commands", {"deprovisioner": "emptiness"}),
+    (STANDING, "deprovisioning_observed_commands", {"deprovisioner": "emptiness"}),
 ]
 
 ELSEWHERE = {
@@ -204,7 +205,7 @@ SAID: list[tuple[str, str, str, dict[str, str]]] = [
 
 @cache
 def of(story: str) -> Told:
-    return told_by(_odd if story == ODD else SCENARIOS[story])
+    return told_by({**SCENARIOS, ODD: _odd, STANDING: _standing}[story])
 
 
 @pytest.mark.parametrize(("story", "metric", "labels"), MOVED, ids=[m for _, m, _ in MOVED])
@@ -300,3 +301,14 @@ async def _odd(stage: Stage) -> None:
     await stage.unmoor.start()
     await stage.gone(lease, within_s=120.0)
     await stage.eventually("it is told", lambda: stage.events("FailedConsistencyCheck", "odd-1"))
+
+
+async def _standing(stage: Stage) -> None:
+    field = await stage.field("seen", annotations={names.OBSERVE: "true"}, ttlSecondsAfterEmpty=1)
+    await stage.apply(objects.machine("seen-1", provisioner=field, field=field))
+
+    async def stands() -> bool:
+        return any(one.is_standing for one in await stage.listed(kinds.DISRUPTIONS))
+
+    await stage.eventually("it is recorded", stands)
+    await stage.always("it stands", stands, for_s=4.0)

@@ -23,6 +23,7 @@ from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
 from tests.scenarios.virtual import NAMESPACE, QUICK
 from tests.sim import sabotage
+from unmoor.model import names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import EVENTS
 from unmoor.runtime.around import Call
@@ -263,3 +264,22 @@ async def _nurse(ground: Ground) -> None:
             ground.trap.disarm()
             await ground.process.start()
         await ground.world.clock.sleep(LOOK_S)
+
+
+async def one_with_a_pod(ground: Ground, *types: str) -> None:
+    """A node of the first type, with a pod; its provisioner may have any of these."""
+    asked = {
+        names.INSTANCE_TYPE: list(types),
+        names.CAPACITY_TYPE: ["on-demand"],
+        names.ZONE: ["us-east-1a"],
+    }
+    terms = [{"key": key, "operator": "In", "values": values} for key, values in asked.items()]
+    await ground.apply(
+        objects.namespace(NAMESPACE),
+        objects.namespace(FIELD),
+        objects.settings(NAMESPACE, **SETTINGS),
+        objects.provisioner("red", requirements=terms, labels={objects.FIELD: FIELD}),
+        objects.machine("m1", provisioner="red", field=FIELD, types=types[:1]),
+        objects.deployment("web", namespace=FIELD, replicas=1),
+    )
+    await ground.until(lambda: len(ground.running()) == 1)

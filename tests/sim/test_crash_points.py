@@ -8,9 +8,8 @@ from __future__ import annotations
 import pytest
 
 from tests.scenarios import objects
-from tests.scenarios.settings import SETTINGS
 from tests.scenarios.virtual import NAMESPACE
-from tests.sim.stopped import FIELD, Ground, Story, machine, play
+from tests.sim.stopped import FIELD, Ground, Story, machine, one_with_a_pod, play
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.taint import GOING_SOON
@@ -114,28 +113,9 @@ def _phases(ground: Ground) -> set[str]:
     return {(one.get("status") or {}).get("phase", "") for one in ground.all("Disruption")}
 
 
-async def _one_with_a_pod(ground: Ground, *types: str) -> None:
-    """A node of the first type, with a pod; its provisioner may have any of these."""
-    asked = {
-        names.INSTANCE_TYPE: list(types),
-        names.CAPACITY_TYPE: ["on-demand"],
-        names.ZONE: ["us-east-1a"],
-    }
-    terms = [{"key": key, "operator": "In", "values": values} for key, values in asked.items()]
-    await ground.apply(
-        objects.namespace(NAMESPACE),
-        objects.namespace(FIELD),
-        objects.settings(NAMESPACE, **SETTINGS),
-        objects.provisioner("red", requirements=terms, labels={objects.FIELD: FIELD}),
-        objects.machine("m1", provisioner="red", field=FIELD, types=types[:1]),
-        objects.deployment("web", namespace=FIELD, replicas=1),
-    )
-    await ground.until(lambda: len(ground.running()) == 1)
-
-
 async def replace(ground: Ground) -> None:
     """A node that is too large for its pod goes when a smaller one is up."""
-    await _one_with_a_pod(ground, "m5.2xlarge", "m5.large")
+    await one_with_a_pod(ground, "m5.2xlarge", "m5.large")
     ground.begin()
     switch = _spec(consolidation={"enabled": True})
     await ground.world.api.patch(kinds.PROVISIONERS.ref("red"), switch)
@@ -150,7 +130,7 @@ def is_replaced(ground: Ground) -> bool:
 
 async def expire(ground: Ground) -> None:
     """A node is old by now; its pod gets another one first, which is not old for long."""
-    await _one_with_a_pod(ground, "m5.large")
+    await one_with_a_pod(ground, "m5.large")
     await ground.world.clock.sleep(OLD_S)
     ground.begin()
     await ground.world.api.patch(kinds.PROVISIONERS.ref("red"), _spec(ttlSecondsUntilExpired=OLD_S))
@@ -158,7 +138,7 @@ async def expire(ground: Ground) -> None:
 
 async def drift(ground: Ground) -> None:
     """Nodes are to have another annotation from now on."""
-    await _one_with_a_pod(ground, "m5.large")
+    await one_with_a_pod(ground, "m5.large")
     ground.begin()
     await ground.world.api.patch(kinds.PROVISIONERS.ref("red"), _spec(annotations=EDITION))
 

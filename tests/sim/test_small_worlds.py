@@ -13,10 +13,9 @@ import msgspec
 import pytest
 
 from tests.scenarios import objects
-from tests.scenarios.settings import SETTINGS
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import QUICK
 from tests.sim import misjudging, misreplacing, sabotage
-from tests.sim.stopped import FIELD, Ground, machine
+from tests.sim.stopped import FIELD, Ground, machine, one_with_a_pod
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.runtime.ports import DeleteOptions
@@ -29,6 +28,7 @@ from unmoor.sim.world import Delays
 
 ANYTHING = [{"operator": "Exists"}]
 RED = kinds.PROVISIONERS.ref("red")
+LARGE, SMALL = "m5.2xlarge", "m5.large"
 REST_S = 10.0
 """Longer than a process may take to know of what has changed."""
 END_S = 60.0
@@ -59,25 +59,6 @@ def node_of(ground: Ground, app: str) -> Ref:
     return kinds.NODES.ref(str(pod["spec"]["nodeName"]))
 
 
-async def too_large(ground: Ground, kind: str = "m5.2xlarge") -> None:
-    """A node with one small pod; a smaller one would do."""
-    asked = {
-        names.INSTANCE_TYPE: ["m5.2xlarge", "m5.large"],
-        names.CAPACITY_TYPE: ["on-demand"],
-        names.ZONE: ["us-east-1a"],
-    }
-    terms = [{"key": key, "operator": "In", "values": values} for key, values in asked.items()]
-    await ground.apply(
-        objects.namespace(NAMESPACE),
-        objects.namespace(FIELD),
-        objects.settings(NAMESPACE, **SETTINGS),
-        objects.provisioner("red", requirements=terms, labels={objects.FIELD: FIELD}),
-        objects.machine("m1", provisioner="red", field=FIELD, types=(kind,)),
-        objects.deployment("web", namespace=FIELD, replicas=1),
-    )
-    await ground.until(lambda: len(ground.running()) == 1)
-
-
 async def consolidated(ground: Ground, *, is_on: bool = True) -> None:
     await specify(ground, consolidation={"enabled": is_on})
 
@@ -90,19 +71,19 @@ def commands(ground: Ground, phase: str) -> list[JSON]:
 
 
 async def a_node_is_replaced(ground: Ground) -> None:
-    await too_large(ground)
+    await one_with_a_pod(ground, LARGE, SMALL)
     await consolidated(ground)
 
 
 async def a_budget_allows_nothing(ground: Ground) -> None:
-    await too_large(ground)
+    await one_with_a_pod(ground, LARGE, SMALL)
     await ground.apply(objects.budget("web", namespace=FIELD, app="web", maxUnavailable=0))
     await ground.world.clock.sleep(REST_S)
     await consolidated(ground)
 
 
 async def a_pod_is_protected(ground: Ground) -> None:
-    await too_large(ground)
+    await one_with_a_pod(ground, LARGE, SMALL)
     [pod] = ground.running("web")
     where = kinds.PODS.ref(pod["metadata"]["name"], FIELD)
     await annotate(ground, where, names.DO_NOT_EVICT, names.TRUE)
@@ -111,20 +92,20 @@ async def a_pod_is_protected(ground: Ground) -> None:
 
 
 async def a_node_is_protected(ground: Ground) -> None:
-    await too_large(ground)
+    await one_with_a_pod(ground, LARGE, SMALL)
     await annotate(ground, node_of(ground, "web"), names.DO_NOT_DISRUPT, names.TRUE)
     await ground.world.clock.sleep(REST_S)
     await consolidated(ground)
 
 
 async def a_node_is_just_right(ground: Ground) -> None:
-    await too_large(ground, "m5.large")
+    await one_with_a_pod(ground, SMALL, LARGE)
     await consolidated(ground)
 
 
 async def people_think_again(ground: Ground) -> None:
     """Consolidation is switched off while the replacement comes."""
-    await too_large(ground)
+    await one_with_a_pod(ground, LARGE, SMALL)
     await consolidated(ground)
     await ground.until(lambda: bool(commands(ground, "Launching")))
     await consolidated(ground, is_on=False)
@@ -164,7 +145,7 @@ async def a_person_has_cordoned_it(ground: Ground) -> None:
 
 async def a_restart_after_the_last_look(ground: Ground) -> None:
     """The process ends when the command is past its last look; consolidation is off by then."""
-    await too_large(ground)
+    await one_with_a_pod(ground, LARGE, SMALL)
 
     def cut(_resource: object, entry: Entry) -> None:
         if entry.obj["kind"] == "Disruption" and phase_of(entry.obj) == "Deleting":

@@ -16,6 +16,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.money import rounded_usd, usd_per_h
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
+from unmoor.policy import methods
 
 REPLICAS = "sim.unmoor.dev/evening-replicas"
 
@@ -46,7 +47,8 @@ def wanted(objects: manifests.Objects) -> tuple[tuple[Ref, int], ...]:
 
 def is_to_save(command: Disruption) -> bool:
     """True for a command that was decided on for what it saves."""
-    return bool(command.spec.saving_per_hour)
+    row = methods.row_of(command)
+    return row is not None and row.is_for_price and bool(command.spec.saving_per_hour)
 
 
 def saved(view: View) -> Saved:

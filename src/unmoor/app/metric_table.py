@@ -216,6 +216,25 @@ TABLE = (
 
 OURS_TABLE = (
     Row(
+        "deprovisioning_paused",
+        Kind.GAUGE,
+        ("scope",),
+        "Pauses in force, by what they are set on: `cluster`, `provisioner` or `node`.",
+    ),
+    Row(
+        "deprovisioning_braked",
+        Kind.GAUGE,
+        ("brake",),
+        "1 while a brake holds the next command back: `quiet-after-start`, `nodes-not-ready`, "
+        "`moved-pods-pending` or `failed-commands`.",
+    ),
+    Row(
+        "deprovisioning_running_commands",
+        Kind.GAUGE,
+        ("deprovisioner",),
+        "Disruptions that are being carried out.",
+    ),
+    Row(
         "moved_pods_landed_total",
         Kind.COUNTER,
         ("where",),

@@ -338,8 +338,8 @@ class Narrator:
 def _decided(command: Disruption) -> str:
     """Why its nodes go, and what comes in their stead."""
     spec = command.spec
-    is_said = not spec.saving_per_hour or "saves" in spec.reason
-    saves = "" if is_said else f", saves {usd_per_h(float(spec.saving_per_hour))}"
+    saving = 0.0 if "saves" in spec.reason else float(spec.saving_per_hour or 0.0)
+    saves = f", {'saves' if saving > 0 else 'adds'} {usd_per_h(abs(saving))}" if saving else ""
     instead = f"; first comes {spec.replacement_summary}" if spec.replacements else ""
     return f"{spec.reason}{saves}{instead}"
 

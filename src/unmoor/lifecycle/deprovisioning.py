@@ -13,6 +13,7 @@ from collections.abc import Iterable
 import msgspec
 
 from unmoor.lifecycle import command as running
+from unmoor.lifecycle import deprovisioning_gauges as gauges
 from unmoor.lifecycle import doubtful, ledger, observed, on_sale
 from unmoor.lifecycle.command_phases import Memory
 from unmoor.lifecycle.commitment import commit
@@ -33,8 +34,9 @@ TOLD_MAX = 100
 def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Take one step of the loop; ``key`` is the same always."""
     del key
-    tidied = ledger.tidy(view, moment)
     commands = [one for one in view.sorted(DISRUPTIONS) if one.is_running]
+    facts = (*gauges.paused(view, moment), *gauges.running(commands))
+    tidied = join(ledger.tidy(view, moment), Step(facts=facts))
     if commands and not view.identity.is_observing:
         # Of several, as two instances may have made, the first is done with first.
         first = min(commands, key=lambda one: one.order)
@@ -44,8 +46,13 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
 
 
 def _look(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    if held := brakes.why(view, memory.simulator.looking_since(moment), moment):
-        return _held(view, held, memory, moment)
+    braking = brakes.by_name(view, memory.simulator.looking_since(moment), moment)
+    held = tuple(filter(None, braking.values()))
+    step = _held(view, held, memory, moment) if held else _search(view, memory, moment)
+    return join(step, Step(facts=tuple(gauges.braked(braking))))
+
+
+def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     stands = observed.advance(view, memory, moment)
     found = _found(view, memory, moment)
     proposal, command, cadence = found.proposal, found.proposal.command, view.settings.cadence

@@ -22,7 +22,7 @@ from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, ref_of
 from unmoor.model.moment import Moment
 from unmoor.model.node_template import AWSNodeTemplate, AWSNodeTemplateStatus, validate
 from unmoor.model.observation import Asked
-from unmoor.model.selection import Selection, Wish, wish_of
+from unmoor.model.selection import Selection, empty_selectors, wish_of
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import template_hash_of
 from unmoor.policy import made_from
@@ -78,7 +78,7 @@ def _look(view: View, template: AWSNodeTemplate, moment: Moment) -> Step[Any]:
         verdict = _told(template, Reason.NOTHING_SELECTED, _about(template, message))
         return spoken(verdict, wake_at=again_at)
     step: Step[Any] = _written(template, answer.result or Selection())
-    empty = _finds_nothing(wish, answer.result or Selection())
+    empty = empty_selectors(wish, answer.result or Selection())
     verdicts = [
         _told(template, Reason.NOTHING_SELECTED, _about(template, f"{one} finds nothing"))
         for one in empty
@@ -106,18 +106,6 @@ def _written(template: AWSNodeTemplate, found: Selection) -> Step[Any]:
     }
     why = "what its selectors find has changed"
     return Step(effects=(patch_as_seen(template, body, subresource="status", why=why),))
-
-
-def _finds_nothing(wish: Wish, found: Selection) -> list[str]:
-    """The selectors that find nothing, though they should."""
-    empty = []
-    if not found.subnets:
-        empty.append("spec.subnetSelector")
-    if not found.security_groups and wish.security_groups:
-        empty.append("spec.securityGroupSelector")
-    if not found.images and not wish.is_launch_template:
-        empty.append("spec.amiSelector" if wish.images else "spec.amiFamily")
-    return empty
 
 
 def _about(template: AWSNodeTemplate, message: str) -> str:

@@ -34,7 +34,7 @@ from unmoor.model.observation import Asked
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.policy import moving, nomination, provisionable, recalling, stock
+from unmoor.policy import largest_first, moving, nomination, provisionable, recalling, stock
 from unmoor.policy.provisionable import Wanting
 from unmoor.policy.stock import Sold
 
@@ -133,6 +133,7 @@ def _plan(
     refused, complaints = refusals.look(view, batch.refused, moment)
     batch = msgspec.structs.replace(batch, refused=refused)
     scene, plan = planned(view, wanting, types, batch, moment)
+    plan = _without_premature(view, plan, wanting, moment)
     order = Order(view, scene, plan, wanting)
     result = order.result()
     said, told = report.events(view, wanting, result, batch.told, moment)
@@ -179,6 +180,17 @@ def _solve(solver: Solver, scene: Scene, wanting: Sequence[Pod], moved: Sequence
         if len(staying) == len(moved):
             return plan
         moved = staying
+
+
+def _without_premature(view: View, plan: Plan, wanting: Wanting, moment: Moment) -> Plan:
+    """Buy no machine only for pods whose command has just found places for them.
+
+    A greedy plan in another order may not find those again. If the command was wrong, the pod's
+    successor is pending soon, and gets its machine then.
+    """
+    queued = {pod.key for pod in wanting.leaving if largest_first.is_queued(view, pod, moment)}
+    needed = tuple(one for one in plan.machines if not queued.issuperset(one.pods))
+    return msgspec.structs.replace(plan, machines=needed)
 
 
 class Order:

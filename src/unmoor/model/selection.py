@@ -52,3 +52,15 @@ def wish_of(template: AWSNodeTemplate) -> Wish:
 def wish_in(subject: str) -> Wish:
     """Return the wish that a subject stands for."""
     return msgspec.json.decode(subject, type=Wish)
+
+
+def empty_selectors(wish: Wish, found: Selection) -> list[str]:
+    """Return the field paths of the selectors that find nothing, though they should."""
+    empty = []
+    if not found.subnets:
+        empty.append("spec.subnetSelector")
+    if not found.security_groups and wish.security_groups:
+        empty.append("spec.securityGroupSelector")
+    if not found.images and not wish.is_launch_template:
+        empty.append("spec.amiSelector" if wish.images else "spec.amiFamily")
+    return empty

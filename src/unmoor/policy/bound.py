@@ -114,7 +114,9 @@ def _fates(look: Look, scene: Scene, sold: Iterable[InstanceType]) -> dict[str, 
         for each in one.offerings
     }
     found = candidates.find(look.view, METHOD, wants, look.moment)
-    staying = {one.verdict.subject.name for one in found.judged if one.verdict.reason in LASTING}
+    staying = {
+        why.subject.name for one in found.judged for why in one.verdicts if why.reason in LASTING
+    }
     return {place.name: _fate(look, place, prices, staying) for place in scene.places}
 
 

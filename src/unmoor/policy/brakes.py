@@ -29,12 +29,22 @@ NOT_READY_LEAST = 3
 
 
 def why(view: View, since: float, moment: Moment) -> tuple[str, ...]:
-    """Say why no node is made to go now, () when nothing is in the way.
+    """Say why no node is made to go now, () when nothing is in the way; see :func:`by_name`."""
+    return tuple(filter(None, by_name(view, since, moment).values()))
+
+
+def by_name(view: View, since: float, moment: Moment) -> dict[str, str]:
+    """Say of each brake why it lets no node go now, "" when it is off.
 
     ``since``: when this unmoor first looked, on the monotonic clock.
     """
-    found = (_quiet(view, since, moment), _not_ready(view), _homeless(view, moment), _failing(view))
-    return tuple(words for some in found for words in some)
+    found = {
+        "quiet-after-start": _quiet(view, since, moment),
+        "nodes-not-ready": _not_ready(view),
+        "moved-pods-pending": _homeless(view, moment),
+        "failed-commands": _failing(view),
+    }
+    return {name: next(words, "") for name, words in found.items()}
 
 
 def _quiet(view: View, since: float, moment: Moment) -> Iterator[str]:

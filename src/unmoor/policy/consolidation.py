@@ -27,6 +27,7 @@ from unmoor.policy import (
     budgets,
     candidates,
     disruption_cost,
+    failed_launches,
     multi_node,
     nomination,
     protection,
@@ -87,9 +88,7 @@ def propose(look: Look) -> Proposal:
         single = _one_by_one(look, every, (*empties, *others))
         if single.command is None:
             return single
-    removal = multi_node.find(
-        look, (*empty, *filled), lambda one: second_thoughts.about(look, one, METHOD) is None
-    )
+    removal = multi_node.find(look, (*empty, *filled), lambda one: _backed_off(look, one) is None)
     if removal is not None:
         return _proposed(found, removal, _words(removal))
     return _one_by_one(look, every, (*empties, *others))
@@ -114,7 +113,7 @@ def _chosen(look: Look, nodes: Sequence[Candidate]) -> Removal | Refused:
     found = removal_of(look, nodes)
     if isinstance(found, Refused):
         return found
-    return second_thoughts.about(look, found, METHOD) or found
+    return _backed_off(look, found) or found
 
 
 def reason_of(one: Candidate) -> str:
@@ -242,3 +241,7 @@ def _told(candidate: Candidate, why: Refused) -> Verdict:
         also_on=(ref_of(candidate.machine),),
         evidence={"machine": candidate.machine.name},
     )
+
+
+def _backed_off(look: Look, removal: Removal) -> Refused | None:
+    return failed_launches.about(look, removal) or second_thoughts.about(look, removal, METHOD)

@@ -5,6 +5,7 @@ changed in place. ``unmoor.driftShareMost`` may hold all of it while a larger sh
 provisioner's machines has drifted: a slip in a template is no reason to renew a fleet. And where
 what came in place of a drifted node has drifted in the same way, the next one would, too: others
 of its provisioner that drifted in this way wait, and one is tried again after a while (R54).
+While a selector of their node template finds nothing, no machine can be made: they wait, too.
 
 Must not: set the condition (``lifecycle``), or compare anything (``drifted``).
 """
@@ -21,7 +22,9 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.machine import MACHINE_DRIFTED
 from unmoor.model.moment import Moment, later, rfc3339
-from unmoor.policy import budgets, graceful
+from unmoor.model.observation import Asked
+from unmoor.model.selection import empty_selectors, wish_of
+from unmoor.policy import budgets, graceful, made_from
 from unmoor.policy.candidates import BLOCKED, judge
 from unmoor.policy.command import Candidate, Found, Judged, Proposal, refused, wanted
 from unmoor.policy.graceful import Way
@@ -34,8 +37,8 @@ WAY = Way(Method.DRIFT, MACHINE_DRIFTED, names.MARK_DRIFTED, budgets.DRIFTED)
 def propose(look: Look) -> Proposal:
     """Return one command for all drifted nodes without pods, else for the one drifted longest."""
     found = _within_share(look, _with_gate(look, graceful.find(look, WAY, wants)))
-    found = _in_vain(look, found)
-    return graceful.propose(look, WAY, found, _words(found))
+    found = _in_vain(look, _with_selection(look, found))
+    return graceful.propose(look, WAY, wants, found, _words(found))
 
 
 def wants(candidate: Candidate, moment: Moment) -> Verdict:
@@ -79,6 +82,29 @@ def _within_share(look: Look, found: Found) -> Found:
                 f"more than unmoor.driftShareMost ({most:g}) lets go at once"
             )
     return _refused(found, lambda one: held.get(one.provisioner.name, ""), Reason.TOO_MANY_DRIFTED)
+
+
+def _with_selection(look: Look, found: Found) -> Found:
+    """Hold those in whose place nothing could be launched."""
+    held = {}
+    for name, owner in {one.provisioner.name: one.provisioner for one in found.candidates}.items():
+        template = made_from.template_of(look.view, owner)
+        if template is None:
+            continue
+        wish = wish_of(template)
+        answer = look.view.answer(Asked.SELECTION, wish.subject)
+        selection = None if answer is None else answer.result
+        if selection is not None and (empty := empty_selectors(wish, selection)):
+            held[name] = (
+                f"drift is blocked: awsnodetemplate/{template.name} selects nothing by "
+                f"{' and '.join(empty)}, so no machine can be launched in its place; mend the "
+                "selector or the account"
+            )
+    if not held:
+        return found
+    return _refused(
+        found, lambda one: held.get(one.provisioner.name, ""), Reason.NOTHING_SELECTED, BLOCKED
+    )
 
 
 def _in_vain(look: Look, found: Found) -> Found:

@@ -27,7 +27,7 @@ def propose(look: Look) -> Proposal:
         one.node.uid: f"older than ttlSecondsUntilExpired ({_ttl_s(one)} s)"
         for one in found.candidates
     }
-    return graceful.propose(look, WAY, found, why)
+    return graceful.propose(look, WAY, wants, found, why)
 
 
 def wants(candidate: Candidate, moment: Moment) -> Verdict:

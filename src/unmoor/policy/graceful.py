@@ -15,13 +15,16 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.kinds import ref_of
+from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
+from unmoor.model.node import Node
 from unmoor.model.wording import counted
-from unmoor.policy import allowance, candidates, second_thoughts
+from unmoor.policy import allowance, candidates, failed_launches, rolling, second_thoughts
 from unmoor.policy.candidates import BLOCKED
 from unmoor.policy.command import Candidate, Found, Judged, Proposal, proposal, refused
 from unmoor.policy.look import Look
-from unmoor.policy.removal import Removal
+from unmoor.policy.removal import Refused, Removal
+from unmoor.policy.simulation import Outcome
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
@@ -46,9 +49,11 @@ def others_mark(candidate: Candidate, way: Way) -> Verdict | None:
     return _told(candidate, way.method, Reason.MARKED_BY_OTHERS, message)
 
 
-def propose(look: Look, way: Way, found: Found, why: Mapping[str, str]) -> Proposal:
+def propose(
+    look: Look, way: Way, wants: candidates.Wants, found: Found, why: Mapping[str, str]
+) -> Proposal:
     """Return the next command. ``why``: of each node by uid, what the command says."""
-    ordered = sorted(found.candidates, key=lambda one: _order(one, way))
+    ordered = sorted(found.candidates, key=lambda one: order(one.node, one.machine, way.condition))
     empties = [one for one in ordered if not one.pods]
     found, empty = allowance.within(look, found, empties, way.budget)
     if empty:
@@ -64,16 +69,22 @@ def propose(look: Look, way: Way, found: Found, why: Mapping[str, str]) -> Propo
             refusals[one.node.uid] = refused(one, way.method, Reason.TYPES_UNKNOWN, message)
             continue
         outcome = look.simulation.without([one.node.name])
-        again = Removal((one,), outcome.plan, None, None)
-        if outcome.is_possible and (waits := second_thoughts.about(look, again, way.method)):
+        if outcome.is_possible and (waits := _backed_off(look, way, one, outcome)):
             message = f"{way.method} is blocked: {waits.message}"
             refusals[one.node.uid] = _told(one, way.method, waits.reason, message)
             continue
         if outcome.is_possible:
+            steered = rolling.steered(look, way.method, wants, [one.node.name], outcome)
+            outcome = outcome if _backed_off(look, way, one, steered) else steered
             reason = f"{why[one.node.uid]}; {_what_it_takes(one, len(outcome.machines))}"
             return proposal(_without(found, refusals), [one], reason, outcome.plan)
         refusals[one.node.uid] = _no_place(one, way, look.why_not(outcome))
     return proposal(_without(found, refusals), (), "")
+
+
+def _backed_off(look: Look, way: Way, candidate: Candidate, outcome: Outcome) -> Refused | None:
+    removal = Removal((candidate,), outcome.plan, None, None)
+    return failed_launches.about(look, removal) or second_thoughts.about(look, removal, way.method)
 
 
 def _hopeless(look: Look, way: Way, allowed: Sequence[Candidate]) -> dict[str, Verdict]:
@@ -101,10 +112,10 @@ def age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
     return None if since is None else round(moment.since_s(since))
 
 
-def _order(candidate: Candidate, way: Way) -> tuple[float, str]:
-    """The one that has waited longest first (T050, T062)."""
-    since = candidate.machine.since(way.condition)
-    return (since.timestamp() if since is not None else float("inf"), candidate.node.name)
+def order(node: Node, machine: Machine | None, condition: str) -> tuple[float, str]:
+    """Return a sort key: the one that has had the condition longest first (T050, T062)."""
+    since = None if machine is None else machine.since(condition)
+    return (since.timestamp() if since is not None else float("inf"), node.name)
 
 
 def _what_it_takes(candidate: Candidate, machines: int) -> str:

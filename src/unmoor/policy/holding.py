@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import ref_of
 from unmoor.model.wording import counted
-from unmoor.policy import methods
+from unmoor.policy import methods, rolling
 from unmoor.policy.command import Candidate, refused
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Outcome
@@ -35,10 +35,13 @@ def why_not(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> Verd
     if is_simple(command, nodes):
         return None
     assert look.simulation is not None
-    outcome = look.simulation.without([one.node.name for one in nodes])
-    if words := _misfit(command, outcome):
+    going, row = [one.node.name for one in nodes], methods.row_of(command)
+    outcome = look.simulation.without(going)
+    words = _misfit(command, outcome)
+    if words and row is not None and row.is_roll:
+        words = _misfit(command, rolling.steered(look, row.method, row.wants, going, outcome))
+    if words:
         return _withdrawn(command, words)
-    row = methods.row_of(command)
     if row is None:
         return None
     if command.phase in _NOT_BEGUN:

@@ -16,6 +16,7 @@ Must not: ask anybody (``lifecycle.eviction``), or hold a pod that has a deadlin
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 
 import msgspec
 
@@ -26,7 +27,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Asked
-from unmoor.model.pod import Pod
+from unmoor.model.pod import Pod, PodSpec
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
@@ -54,43 +55,31 @@ def in_turn(view: View, node: Node, plan: Plan, moment: Moment) -> Plan:
     return msgspec.structs.replace(plan, turn=turn)
 
 
+def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
+    """True while a pod waits for its turn in a command that has found a place for it."""
+    node = view.node(pod.node_name)
+    command = view.disruption(node.disruption) if node is not None else None
+    return command is not None and command.is_running and _is_on(view, command, moment)
+
+
 def size_of(pod: Pod) -> int:
     """Return how large a pod is, 1 more for each doubling; 0 where nobody can read it."""
-    return weight_of(pod, _WISHES.of(pod))
+    spec = pod.spec
+    asking = PodSpec(
+        containers=spec.containers,
+        init_containers=spec.init_containers,
+        overhead=spec.overhead,
+        resources=spec.resources,
+    )
+    return weight_of(pod, _requests(msgspec.json.encode(asking)))
 
 
-class Wishes:
-    """Remembers what pods ask, of the latest; pods of one owner mostly share what says so.
-
-    All pods of a command are looked at for each of its nodes, each second.
-    """
-
-    def __init__(self, most: int = REMEMBERED_MAX) -> None:
-        """Know nothing; remember so many."""
-        self._most = most
-        self._known: dict[tuple[int, ...], tuple[tuple[object, ...], Resources]] = {}
-
-    def of(self, pod: Pod) -> Resources:
-        """Return what it asks; {} where nobody can read it."""
-        spec = pod.spec
-        parts = (spec.containers, spec.init_containers, spec.overhead, spec.resources)
-        key = tuple(map(id, parts))
-        found = self._known.get(key)
-        if found is None:
-            while len(self._known) >= self._most:
-                del self._known[next(iter(self._known))]
-            # The parts are kept, so that nothing else comes to have their ids.
-            found = self._known[key] = (parts, _asked(pod))
-        return found[1]
-
-
-_WISHES = Wishes()
-
-
-def _asked(pod: Pod) -> Resources:
+@lru_cache(maxsize=REMEMBERED_MAX)
+def _requests(spec: bytes) -> Resources:
+    """Memoized by value: all pods of a command are looked at for each of its nodes, each second."""
     try:
-        return requests_of(pod)
-    except QuantityError:
+        return requests_of(Pod(spec=msgspec.json.decode(spec, type=PodSpec)))
+    except (QuantityError, msgspec.ValidationError):
         return {}
 
 

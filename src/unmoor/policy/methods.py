@@ -29,9 +29,10 @@ from unmoor.policy import (
     expiration,
     observing,
     ownership,
+    saving,
 )
 from unmoor.policy.candidates import Wants
-from unmoor.policy.command import Candidate, Judged, Proposal, refused
+from unmoor.policy.command import Candidate, Command, Judged, Proposal, refused
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -57,7 +58,7 @@ class Row(msgspec.Struct, frozen=True):
     both on fresh state; that the pods still fit is looked at anyway. ``pays`` looks once more when
     replacements are up and some nodes have been left out. ``quiet_s``: from the cordon to the first
     of these looks, at least. ``is_for_price``: what it replaces does not come back so soon.
-    ``is_roll``: it renews nodes whatever that costs, which a plan shows as a roll.
+    ``rolls_by``: where nodes go one by one, the Machine condition whose age gives their order.
     """
 
     method: Method
@@ -68,7 +69,12 @@ class Row(msgspec.Struct, frozen=True):
     pays: Holds | None = None
     quiet_s: Callable[[Cadence], float] = _quiet_s
     is_for_price: bool = False
-    is_roll: bool = False
+    rolls_by: str = ""
+
+    @property
+    def is_roll(self) -> bool:
+        """It renews nodes whatever that costs, which a plan shows as a roll."""
+        return bool(self.rolls_by)
 
 
 METHODS: tuple[Row, ...] = (
@@ -77,9 +83,15 @@ METHODS: tuple[Row, ...] = (
         expiration.propose,
         expiration.wants,
         lambda _: budgets.EXPIRED,
-        is_roll=True,
+        rolls_by=expiration.WAY.condition,
     ),
-    Row(Method.DRIFT, drift.propose, drift.wants, lambda _: budgets.DRIFTED, is_roll=True),
+    Row(
+        Method.DRIFT,
+        drift.propose,
+        drift.wants,
+        lambda _: budgets.DRIFTED,
+        rolls_by=drift.WAY.condition,
+    ),
     Row(Method.EMPTINESS, emptiness.propose, emptiness.wants, lambda _: budgets.EMPTY),
     Row(
         Method.CONSOLIDATION,
@@ -109,8 +121,14 @@ def propose(look: Look, only: Collection[str] = ()) -> Proposal:
         verdicts += proposal.verdicts
         eligible |= proposal.eligible
         if proposal.command is not None:
-            return Proposal(proposal.command, tuple(verdicts), eligible)
+            return Proposal(_priced(look.view, proposal.command), tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
+
+
+def _priced(view: View, command: Command) -> Command:
+    if command.saving_usd_per_h is not None:
+        return command
+    return msgspec.structs.replace(command, saving_usd_per_h=saving.saving_usd_per_h(view, command))
 
 
 def row_of(disruption: Disruption) -> Row | None:

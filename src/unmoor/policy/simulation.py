@@ -129,6 +129,16 @@ class Simulation:
         """Return the same, as if these nodes were gone already, and their pods elsewhere."""
         return Simulation(self._what_if, self.types, gone, self.loaded)
 
+    def with_cordoned(self, nodes: Collection[str]) -> Simulation:
+        """Return the same, as if these nodes were cordoned. It is built anew: ask seldom."""
+        scene = self._what_if.scene
+        places = tuple(
+            msgspec.structs.replace(one, is_cordoned=True) if one.name in nodes else one
+            for one in scene.places
+        )
+        what_if = _following(None, msgspec.structs.replace(scene, places=places), self._what_if)
+        return Simulation(what_if, self.types, self._gone)
+
     def without(self, nodes: Collection[str]) -> Outcome:
         """Return what would become of the pods of these nodes if they were gone."""
         if not self._gone:

@@ -22,10 +22,10 @@ from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
-from unmoor.policy import candidates, methods, observing
+from unmoor.policy import candidates, graceful, methods, observing, rolling
 from unmoor.policy.command import Candidate
+from unmoor.policy.look import Look
 from unmoor.policy.methods import Row
-from unmoor.policy.verdict import Reason
 
 FILL_MOST = 0.5
 """A fuller node is not likely to be taken next."""
@@ -36,8 +36,6 @@ NODES_MOST = 50
 SHARE_MOST = 0.25
 """A larger share of the candidates does not: where all are marked, none is."""
 NODE = f"{NODES.kind.lower()}/"
-PASSING = frozenset({Reason.BUDGET, Reason.NOMINATED})
-"""What keeps a node from going for a moment: nothing is written for that."""
 
 
 def soon(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
@@ -45,20 +43,31 @@ def soon(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
     going = {one.name for one in command.nodes}
     kept_out = going | _destinations(command)
     found: dict[str, Node] = {}
+    look = Look(view, moment)
     for row in methods.METHODS:
-        wanted = [
-            one
-            for one in candidates.find(view, row.method, row.wants, moment).candidates
-            if one.node.name not in going and _is_acted_on(view, row, one)
-        ]
-        most = len(wanted)
-        if row.is_for_price:
-            most = int(SHARE_MOST * most)
-            wanted = _emptiest([one for one in wanted if one.node.name not in kept_out])
-        for one in wanted[:most]:
-            if not one.node.is_cordoned:
-                found.setdefault(one.node.name, one.node)
+        for node in _in_roll(look, row) if row.is_roll else _likely(look, row, going, kept_out):
+            if not node.is_cordoned and node.name not in going:
+                found.setdefault(node.name, node)
     return tuple(found.values())[:NODES_MOST]
+
+
+def _in_roll(look: Look, row: Row) -> list[Node]:
+    """In the order in which they will go."""
+    due = rolling.due(look, row.method, row.wants)
+    return sorted(due, key=lambda one: graceful.order(one, look.view.machine_of(one), row.rolls_by))
+
+
+def _likely(look: Look, row: Row, going: set[str], kept_out: set[str]) -> list[Node]:
+    found = candidates.find(look.view, row.method, row.wants, look.moment, look.roster)
+    wanted = [
+        one
+        for one in found.candidates
+        if one.node.name not in going and _is_acted_on(look.view, row, one)
+    ]
+    if row.is_for_price:
+        most = int(SHARE_MOST * len(wanted))
+        wanted = _emptiest([one for one in wanted if one.node.name not in kept_out])[:most]
+    return [one.node for one in wanted]
 
 
 def is_still(view: View, node: Node, moment: Moment) -> bool:
@@ -67,7 +76,7 @@ def is_still(view: View, node: Node, moment: Moment) -> bool:
         return False
     for row in methods.METHODS:
         judged = candidates.judge(view, node, row.method, row.wants, moment)
-        if all(one.reason in PASSING for one in judged.verdicts):
+        if all(one.reason in rolling.PASSING for one in judged.verdicts):
             return True
         if judged.candidate is not None and _is_acted_on(view, row, judged.candidate):
             return True

@@ -1,0 +1,29 @@
+"""What does a command change on the bill, where its method did not ask?
+
+Must not: simulate, or influence a decision.
+"""
+
+from __future__ import annotations
+
+from math import inf, isfinite
+
+from unmoor.model.snapshot import View
+from unmoor.policy import stock
+from unmoor.policy.command import Command
+from unmoor.policy.costs import Costs
+from unmoor.policy.removal import worst_price
+
+
+def saving_usd_per_h(view: View, command: Command) -> float | None:
+    """Return the price of its nodes less that of its replacements; None when one is unknown.
+
+    Negative where the replacements cost more. Each counts as in ``removal``: its cheapest type, at
+    the dearest offering.
+    """
+    sold = stock.by_name(view)
+    before = Costs(view).of_nodes(filter(None, (view.node(one.name) for one in command.nodes)))
+    after = sum(
+        min((worst_price(sold[name], one.requirements) for name in one.instance_types), default=inf)
+        for one in command.replacements
+    )
+    return before - after if before is not None and isfinite(after) else None
