@@ -12,7 +12,6 @@ import difflib
 import importlib
 import inspect
 import itertools
-import json
 import re
 import sys
 import tomllib
@@ -22,12 +21,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 import click
-import msgspec
 
 from unmoor.app.metric_table import TABLES
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import Effect
-from unmoor.lifecycle.planning.document import Plan
 from unmoor.model import crd_rules, crds
 from unmoor.model.base import JSON
 from unmoor.model.kinds import KINDS
@@ -38,7 +35,7 @@ from unmoor.sim.stored import STORED
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]  # as a script we are not the package that the tests import
 
-from hack import drawn_plan, drift, kinds, picture, reasons  # noqa: E402
+from hack import drawn_plan, drift, kinds, picture, plan_schema, reasons  # noqa: E402
 
 SRC = ROOT / "src/unmoor"
 DIFF_LINES_SHOWN = 12
@@ -351,14 +348,8 @@ def help_of(command: click.Command, parent: click.Context | None, name: str) -> 
                 yield from help_of(found, context, below)
 
 
-def plan_schema() -> str:
-    head = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
-    head["$comment"] = "Generated from lifecycle/planning/document.py. Do not edit: `make docs`."
-    return json.dumps(head | msgspec.json.schema(Plan), indent=1) + "\n"
-
-
 PAGES = (
-    Page("docs/reference/plan.schema.json", plan_schema),
+    Page("docs/reference/plan.schema.json", plan_schema.text),
     Page("docs/demo.svg", picture.demo),
     Page("docs/engine.svg", drawn_plan.worked),
     made("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases_lines),
@@ -383,8 +374,7 @@ def stale(pages: Iterable[Page] = PAGES) -> Iterator[tuple[Page, str, str]]:
     for page in pages:
         path = ROOT / page.path
         now = path.read_text() if path.exists() else ""
-        text = page.text()
-        if now != text:
+        if now != (text := page.text()):
             yield page, now, text
 
 

@@ -203,19 +203,25 @@ def read_churning(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("steps that crashed", len(raw["crashes"]), "", goal=0.0)
 
 
-def reading(size: Size) -> dict[str, Any]:
+def planning(size: Size) -> dict[str, Any]:
     """A dump with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return client("tests.bench.reading", *sizes, limit_s=LONG_LIMIT_S)
+    return client("tests.bench.planning", *sizes, limit_s=LONG_LIMIT_S)
 
 
-def read_reading(raw: dict[str, Any]) -> Iterator[Figure]:
+def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
     """Time and memory."""
     yield Figure("size of the file", raw["file_mb"], "MB")
-    yield Figure("reading, by processor time", raw["cpu_s"], "s", goal=15.0)
-    yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
-    yield Figure("memory afterwards", raw["after_mb"] / GIB, "GiB")
     yield Figure("objects left out", raw["left_out"], "", goal=0.0)
+    yield Figure("reading", raw["read_s"], "s", goal=15.0)
+    yield Figure("until the first command", raw["first_s"], "s", goal=30.0)
+    yield Figure("until the first command that moves pods", raw["moving_s"], "s")
+    yield Figure("the whole plan", raw["whole_s"], "s")
+    yield Figure("its commands", raw["commands"], "")
+    yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
+    yield Figure("explain a protected node, after reading", raw["blocked_s"], "s", goal=1.0)
+    yield Figure("explain a node whose pods are placed", raw["simulated_s"], "s", goal=1.0)
+    yield Figure("all of `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=2.0)
 
 
 BENCHMARKS = (
@@ -273,12 +279,12 @@ BENCHMARKS = (
         read_churning,
     ),
     Benchmark(
-        "reading",
-        "Reading a dump",
-        "5,000 nodes and 100,000 pods with managed fields, as one indented JSON List: from the "
-        "file to an indexed store, as `--from` reads it.",
-        reading,
-        read_reading,
+        "planning",
+        "A plan from a dump",
+        "5,000 nodes and 100,000 pods with managed fields, as one indented JSON List. By "
+        "processor time, from the opening of the file.",
+        planning,
+        read_planning,
     ),
 )
 """All of them, in the order of the page."""

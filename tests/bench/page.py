@@ -245,12 +245,23 @@ def where(record: dict[str, Any]) -> str:
     return f"{record['when']}; {hardware}; {software}, unmoor {machine['unmoor']}; {load}."
 
 
+def _published(measured: dict[str, Any], file: Path) -> dict[str, Any]:
+    """Add to the figures beside the page, so that what was not measured again stays on it."""
+    kept: dict[str, Any] = json.loads(file.read_text()) if file.exists() else {}
+    for name, record in measured.items():
+        weights = {key: one for key, one in record["raw"].items() if key.startswith("weight ")}
+        kept[name] = record | {"raw": weights}
+    rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in sorted(kept.items()))
+    file.write_text("{\n" + ",\n".join(rows) + "\n}\n")
+    return kept
+
+
 def write(measured: Path, to: Path) -> int:
     """Write it, or say what is missing."""
     if not measured.exists():
         print("performance: nothing was measured yet, run `make bench`", file=sys.stderr)
         return 1
-    kept = json.loads(measured.read_text())
+    kept = _published(json.loads(measured.read_text()), to.with_suffix(".json"))
     to.write_text(HEAD + "\n".join((*summary(kept), *lines(kept))) + "\n")
     print(f"performance: wrote {to}")
     unknown = [f"{name}: {one.name}" for name, one in missed(kept) if (name, one.name) not in WHY]

@@ -13,6 +13,7 @@ from unmoor.lifecycle.planning.document import BudgetUse, Move, Plan
 from unmoor.lifecycle.planning.report import plan_of
 from unmoor.lifecycle.planning.sequence import Scope
 from unmoor.model import kinds, names
+from unmoor.model.base import ConditionState
 from unmoor.model.settings import Settings
 
 WEB = {"app": "web"}
@@ -123,9 +124,9 @@ def test_risks(given: dict[str, Any], deadline_s: float | None, expected: list[s
 def test_the_only_replica_and_a_lost_preference_are_risks() -> None:
     term = {"matchExpressions": [{"key": names.ZONE, "operator": "In", "values": ["nowhere"]}]}
     wish = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": term}]}
-    [command] = planned(
-        node("a"), pod("web-1", "a", spec={"affinity": {"nodeAffinity": wish}})
-    ).commands
+    only = pod("web-1", "a", spec={"affinity": {"nodeAffinity": wish}})
+    ready = (ConditionState("Ready", "True"),)
+    [command] = planned(node("a"), changed(only, status__conditions=ready)).commands
 
     assert [one.kind for one in command.risks] == ["single-replica", "preference-given-up"]
 

@@ -5,6 +5,7 @@ Must not: write to a cluster, or decide anything (``lifecycle.planning``).
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
@@ -15,6 +16,7 @@ import msgspec
 from unmoor.app.cli.command import DURATION, Command, F
 from unmoor.app.cli.source import Source, read_survey, source_options, status_line
 from unmoor.app.survey import Survey
+from unmoor.app.survey.assembly import without_gc
 from unmoor.lifecycle.planning import document, report, what_if
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import WAIT_S, Scope
@@ -107,7 +109,10 @@ def plan(source: Source, output: str, *, verbose: bool, **given: Any) -> None:
     It reads a live cluster or a dump and changes nothing. The first command is what `unmoor run`
     would do now. Later ones are estimates, since the cluster's scheduler places the moved pods.
     """
-    found = _planned(read_survey(source), _Asked(**given))
+    with without_gc():
+        survey = read_survey(source)
+        gc.freeze()  # what was read stays until the end: no collection need go through it
+    found = _planned(survey, _Asked(**given))
     if output == "json":
         click.echo(msgspec.json.encode(found))
     elif output == "html":
