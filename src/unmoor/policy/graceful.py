@@ -15,7 +15,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.kinds import ref_of
-from unmoor.model.machine import Machine
+from unmoor.model.machine import MACHINE_EXPIRED, Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.wording import counted
@@ -112,10 +112,16 @@ def age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
     return None if since is None else round(moment.since_s(since))
 
 
-def order(node: Node, machine: Machine | None, condition: str) -> tuple[float, str]:
-    """Return a sort key: the one that has had the condition longest first (T050, T062)."""
+def order(node: Node, machine: Machine | None, condition: str) -> tuple[float, float, str]:
+    """Return a sort key: the one that has had the condition longest first (T050, T062).
+
+    Of those marked as expired in the same second (after a restart, a shortened TTL, or in a plan
+    for a later time), the oldest comes first.
+    """
     since = None if machine is None else machine.since(condition)
-    return (since.timestamp() if since is not None else float("inf"), node.name)
+    born = (machine or node).metadata.creation_timestamp if condition == MACHINE_EXPIRED else None
+    since_s, born_s = (float("inf") if one is None else one.timestamp() for one in (since, born))
+    return since_s, born_s, node.name
 
 
 def _what_it_takes(candidate: Candidate, machines: int) -> str:
