@@ -57,8 +57,7 @@ def ranked(ended: Sequence, progress: Callable[[str], None]) -> tuple[Blocker, .
     """Return the blockers of a sequence that has ended: the simulated ones first, by money."""
     world = ended.world
     kept, lifts = _gathered(world, ended.verdicts)
-    causes = Counter(name for nodes in kept.values() for name in nodes)
-    freed = {cause: [name for name in nodes if causes[name] == 1] for cause, nodes in kept.items()}
+    freed = _freed(kept)
     prices = {node.name: world.price_of(node) for node in world.sorted(kinds.NODES)}
     most = {cause: total(prices[name] for name in nodes) for cause, nodes in freed.items()}
     looks, found = NODE_LOOKS // max(len(prices), 1), list[Blocker]()
@@ -77,6 +76,16 @@ def ranked(ended: Sequence, progress: Callable[[str], None]) -> tuple[Blocker, .
             Blocker(*cause, tuple(kept[cause]), per_hour(saving), per_month(saving), is_simulated)
         )
     return tuple(sorted(found, key=_rank))
+
+
+def _freed(kept: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
+    """The nodes that nothing else keeps. A method that is off does not hold back the others."""
+    holding = {cause: cause.reason is not Reason.NOT_CONFIGURED for cause in kept}
+    holders = Counter(name for cause in kept if holding[cause] for name in kept[cause])
+    return {
+        cause: [name for name in nodes if holders[name] == int(holding[cause])]
+        for cause, nodes in kept.items()
+    }
 
 
 def _rank(one: Blocker) -> tuple[object, ...]:
@@ -171,7 +180,10 @@ def _of_annotations(world: Projection, candidate: Candidate) -> Iterator[tuple[_
     ):
         if key in provisioner.metadata.annotations:
             cause = _Cause(_kind(provisioner), provisioner.name, reason, remedy)
-            yield cause, _removing(provisioner, key)
+            if reason is Reason.TTL_RUNNING and provisioner.ttl_after_empty_s:
+                yield cause, _without_empty_ttl(provisioner)  # which is what WhenEmpty becomes
+            else:
+                yield cause, _removing(provisioner, key)
 
 
 def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
@@ -192,6 +204,11 @@ def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tupl
 
 def _kind(provisioner: Provisioner) -> str:
     return provisioner.converted_from or kinds.PROVISIONERS.kind
+
+
+def _without_empty_ttl(provisioner: Provisioner) -> _Lift:
+    spec = replace(provisioner.spec, ttl_seconds_after_empty=0)
+    return lambda world: world.put(replace(provisioner, spec=spec))
 
 
 def _dropping(obj: Object) -> _Lift:
