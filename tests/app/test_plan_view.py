@@ -63,6 +63,14 @@ def test_a_roll_has_its_order_duration_replacements_and_cost() -> None:
     assert "now node-0 after about 40 min node-2" in said
     assert "replacement-0: a, spot, z, 0.3000 USD/h (or b)" in said
     assert "costs an extra 146 USD a month" in said
+    assert "the first 2 nodes" in words(replace(plan, commands=commands, is_complete=False))
+
+
+def test_long_node_names_leave_room_for_the_bars() -> None:
+    plan = halving(2)
+    plan = replace(plan, nodes=tuple(replace(one, name="x" * 57 + one.name) for one in plan.nodes))
+
+    assert max(map(len, text(plan).splitlines())) <= 80
 
 
 def test_no_saving_is_presented_as_safe_when_input_is_missing() -> None:

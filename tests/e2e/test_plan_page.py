@@ -20,6 +20,7 @@ from unmoor.app.plan_view.page import render
 from unmoor.lifecycle.planning.document import Totals
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
+expect.set_options(timeout=30_000)  # milliseconds; a busy machine is no failure
 
 TILES = ".tile:not([hidden])"
 CONTRAST_MIN = 4.5

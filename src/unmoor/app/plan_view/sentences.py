@@ -105,11 +105,14 @@ def answers(plan: Plan) -> list[Row]:
     for label, commands in rolls(plan).items():
         nodes = tuple(name for one in commands for name in one.nodes)
         size = f"{counted(len(nodes), 'node')} in {roughly(_span_s(commands))}"
+        if not plan.is_complete and commands[-1] is plan.commands[-1]:
+            size = f"the first {size}"
         rows.append((label, f"{size}, in this order: {named(nodes)}"))
     if not rolls(plan) and any(one.startswith("--image") for one in plan.what_if):
         rows.append(("Roll", "no node rolls in this plan"))
-    if plan.blockers and ((top := plan.blockers[0]).saving_per_month or 0) > 0:
-        rows.append(("Top blocker", f"{top.kind} {top.name}: {worth(plan, top)} if lifted"))
+    for top in plan.blockers[:1]:
+        if_lifted = " if lifted" * ((top.saving_per_month or 0) > 0)
+        rows.append(("Top blocker", f"{top.kind} {top.name}: {worth(plan, top)}{if_lifted}"))
         rows.append(("To lift it", top.remedy))
     rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
     return rows

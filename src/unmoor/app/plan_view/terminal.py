@@ -33,7 +33,7 @@ LISTED_MAX = 20
 NOTED_MAX = 8
 """Blockers, reasons to stay, warnings, parts left out."""
 BARS_MAX = 30
-CHARS_MAX = 600
+CHARS_MAX = 1200
 
 
 def show(plan: Plan, *, is_verbose: bool, console: Console | None = None) -> None:
@@ -197,12 +197,13 @@ def _changed_first(plan: Plan, receivers: set[str], gone_max: int | None) -> lis
 
 def _labels(out: _Printer, nodes: Sequence[Node]) -> list[str]:
     """A header and a label for each node: its name, and as many more columns as there is room."""
+    room = out.width - 2 * (bars.WIDTH + 2)
+    name_max = out.limit(max(room - 2, TEXT_COLUMNS_MIN))
     columns = (
-        ("<", ["node", *(out.clean(node.name) for node in nodes)]),
+        ("<", ["node", *(_elided(out.clean(node.name), name_max) for node in nodes)]),
         ("<", ["type", *(out.clean(node.instance_type) for node in nodes)]),
         (">", ["USD/month", *(_month(node.price_per_hour) for node in nodes)]),
     )
-    room = out.width - 2 * (bars.WIDTH + 2)
     shown: list[list[str]] = []
     for align, cells in columns:
         width = min(max(map(len, cells)), NAME_COLUMNS_MAX)
@@ -210,6 +211,13 @@ def _labels(out: _Printer, nodes: Sequence[Node]) -> list[str]:
         if room >= 0 or not shown:
             shown.append([f"{cell:{align}{width}}" for cell in cells])
     return ["  ".join(cells) for cells in zip(*shown, strict=True)]
+
+
+def _elided(name: str, most: int | None) -> str:
+    if most is None or len(name) <= most:
+        return name
+    kept = (most - len("...")) // 2
+    return f"{name[:kept]}...{name[-kept:]}"
 
 
 def _blockers(out: _Printer, plan: Plan) -> None:
