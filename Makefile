@@ -101,6 +101,14 @@ docs: $(STAMP) ## Write the generated pages again
 	@$(PY) hack/docs.py
 	@$(PY) -m hack.sample_cluster
 
+.PHONY: screenshots
+screenshots: $(STAMP) ## Take the README's screenshots of a plan again (needs chromium)
+	@CI=true UNMOOR_SCREENSHOTS=docs $(BIN)/pytest -m e2e tests/e2e/test_plan_page.py -k "readable and 1280"
+
+.PHONY: quiz
+quiz: $(STAMP) ## Ask four questions about five prepared clusters, and compare the answers with the keys
+	@$(PY) -m tests.quiz
+
 .PHONY: bench
 bench: $(STAMP) ## Measure everything, or some of it (BENCH="sync watch")
 	@$(PY) -m tests.bench $(BENCH)

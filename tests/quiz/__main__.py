@@ -1,0 +1,90 @@
+"""Answer questions.toml from `unmoor plan -o json` alone, and compare with keys.toml: `make quiz`.
+
+`unmoor explain -o json` must give the same reason for the node that stays. The dumps are left in
+build/quiz, each beside a sheet with its questions and text output for a reader to try.
+"""
+
+import json
+import sys
+import tomllib
+from pathlib import Path
+
+import click
+import msgspec
+from click.testing import CliRunner
+
+from hack import sketch
+from unmoor.app import cli
+from unmoor.model.base import JSON
+
+HERE = Path(__file__).parent
+BUILD = Path("build/quiz")
+NOT_CONCERNED = {"not-configured", "not-expired", "not-drifted", "not-empty"}
+"""A method that gives one of these reasons does not want the node in the first place."""
+
+
+def unmoor(dump: Path, *arguments: str) -> str:
+    result = CliRunner().invoke(cli.main, [*arguments, "--from", str(dump)], catch_exceptions=False)
+    if result.exit_code:
+        sys.exit(f"quiz: unmoor {' '.join(arguments)} failed on {dump}:\n{result.output}")
+    return result.stdout
+
+
+def listed(names: list[str]) -> str:
+    return ", ".join(sorted(set(names))) or "nothing"
+
+
+def reasons(refusals: list[JSON]) -> str:
+    return listed([one["reason"] for one in refusals if one["reason"] not in NOT_CONCERNED])
+
+
+def answers(dump: Path, node: str, image: str) -> dict[str, str]:
+    plan, roll, explanation = (
+        json.loads(unmoor(dump, *arguments, "-o", "json"))
+        for arguments in (["plan"], ["plan", "--image", image], ["explain", f"node/{node}"])
+    )
+    first = [f"{listed(one['nodes'])} by {one['method']}" for one in plan["commands"][:1]]
+    (stays,) = (reasons(one["stays"]) for one in plan["nodes"] if one["name"] == node)
+    if (explained := reasons(explanation["because"])) != stays:
+        stays += f", but explain says {explained}"
+    saves = [f"{one['name']}: {one['savingPerMonth'] or 0:.0f}" for one in plan["blockers"][:1]]
+    rolls = [name for one in roll["commands"] if one["method"] == "drift" for name in one["nodes"]]
+    return {"first": listed(first), "stays": stays, "saves": listed(saves), "rolls": listed(rolls)}
+
+
+def write_sheet(dump: Path, questions: dict[str, str], image: str) -> None:
+    outputs = (
+        f"\n$ unmoor {' '.join(arguments)}\n{unmoor(dump, *arguments)}"
+        for arguments in (["plan"], ["plan", "--image", image])
+    )
+    dump.with_suffix(".txt").write_text("\n".join((*questions.values(), *outputs)), "utf-8")
+
+
+def main() -> int:
+    quiz = tomllib.loads((HERE / "questions.toml").read_text())
+    keys = tomllib.loads((HERE / "keys.toml").read_text())
+    BUILD.mkdir(parents=True, exist_ok=True)
+    right, image = 0, quiz["image"]
+    for cluster, node in quiz["node"].items():
+        click.echo(cluster)
+        dump, text = BUILD / f"{cluster}.json", (HERE / f"clusters/{cluster}.yaml").read_text()
+        dump.write_bytes(sketch.dump(msgspec.yaml.decode(text, type=sketch.Sketch)))
+        asked = {
+            name: one.format(node=node, image=image) for name, one in quiz["questions"].items()
+        }
+        write_sheet(dump, asked, image)
+        for name, answer in answers(dump, node, image).items():
+            key = keys[cluster][name]
+            if answer == key["answer"]:
+                right += 1
+                click.echo(f"  right  {asked[name]} {answer}")
+            else:
+                click.echo(f"  WRONG  {asked[name]} {answer}")
+                click.echo(f"         The key: {key['answer']}. {key['because']}")
+    total = sum(map(len, keys.values()))
+    click.echo(f"{right} of {total} right. Sheets without the keys: {BUILD}/*.txt")
+    return int(right != total)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
