@@ -47,7 +47,7 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
 
 def _look(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     braking = brakes.by_name(view, memory.simulator.looking_since(moment), moment)
-    held = tuple(filter(None, braking.values()))
+    held = tuple(filter(None, braking.values())) + brakes.apply_only(view)
     step = _held(view, held, memory, moment) if held else _search(view, memory, moment)
     return join(step, Step(facts=tuple(gauges.braked(braking))))
 

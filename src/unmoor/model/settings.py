@@ -125,6 +125,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     consolidation_order: Annotated[
         str, Meta(description="which nodes are consolidated first: fewest-pods or least-cost (R8)")
     ] = FEWEST_PODS
+    apply_only: Annotated[
+        bool, Meta(description="no command is started but those that unmoor apply submits")
+    ] = False
     spot_to_spot: Annotated[
         bool, Meta(description="a spot node may be replaced by a cheaper spot node (R9)")
     ] = False
@@ -315,6 +318,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting(
         "unmoor.consolidationOrder", "", "consolidation_order", reading.one_of(CONSOLIDATION_ORDERS)
     ),
+    Setting("unmoor.applyOnly", "", "apply_only", reading.boolean),
     Setting("unmoor.spotToSpot", "", "spot_to_spot", reading.boolean),
     Setting("unmoor.leastSaving", "", "least_saving", reading.part),
     Setting("unmoor.movedWorkloadRespect", "", "moved_workload_respect_s", reading.duration(0.0)),

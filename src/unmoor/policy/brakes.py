@@ -47,6 +47,12 @@ def by_name(view: View, since: float, moment: Moment) -> dict[str, str]:
     return {name: next(words, "") for name, words in found.items()}
 
 
+def apply_only(view: View) -> tuple[str, ...]:
+    """Say why the controller starts nothing by itself; plans are made and applied all the same."""
+    is_on = view.settings.apply_only and not view.identity.is_observing
+    return ("unmoor waits for `unmoor apply` (unmoor.applyOnly)",) if is_on else ()
+
+
 def _quiet(view: View, since: float, moment: Moment) -> Iterator[str]:
     quiet_s = view.settings.quiet_after_start_s
     if moment.mono < since + quiet_s:  # in the same words all the while: one event

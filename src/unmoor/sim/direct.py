@@ -59,6 +59,8 @@ class Decoder:
         wanted: Any = resource.type
         if wanted == _RAW:
             return cast("T", obj)
+        if wanted is msgspec.Raw:
+            return cast("T", msgspec.Raw(msgspec.json.encode(obj)))
         meta = obj["metadata"]
         known = self._known.setdefault(wanted, {})
         uid, version = meta["uid"], meta["resourceVersion"]

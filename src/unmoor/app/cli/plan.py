@@ -18,6 +18,7 @@ from unmoor.app.cli.source import Source, read_survey, source_options, status_li
 from unmoor.app.survey import Survey
 from unmoor.app.survey.assembly import without_gc
 from unmoor.lifecycle.planning import document, report, what_if
+from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import WAIT_S, Scope
 from unmoor.model import kinds
@@ -114,7 +115,7 @@ def plan(source: Source, output: str, *, verbose: bool, **given: Any) -> None:
         gc.freeze()  # what was read stays until the end: no collection need go through it
     found = _planned(survey, _Asked(**given))
     if output == "json":
-        click.echo(msgspec.json.encode(found))
+        click.echo(msgspec.json.encode(with_digest(found)))
     elif output == "html":
         from unmoor.app.plan_view import page  # noqa: PLC0415 - only for this output
 

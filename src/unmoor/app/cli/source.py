@@ -95,6 +95,13 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
+def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the same options without ``--from``, each as a parameter of its own."""
+    for option in reversed(_OPTIONS[1:]):
+        option(function)
+    return function
+
+
 def read_survey(source: Source, *, keeps_raw: bool = False) -> Survey:
     """Read the cluster, with progress on stderr. The caller prints ``Survey.warnings()``.
 

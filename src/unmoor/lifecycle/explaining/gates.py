@@ -146,7 +146,7 @@ def of_cluster(look: Look) -> Section:
     ] or [Gate("one at a time", Result.PASS, "no other removal is running")]
     held = [
         Gate("health", Result.REFUSE, words, str(Reason.BRAKED), until=timing.stated_end(words))
-        for words in brakes.why(look.view, -inf, look.moment)
+        for words in brakes.why(look.view, -inf, look.moment) + brakes.apply_only(look.view)
     ] or [Gate("health", Result.PASS, "no hold for unready nodes, stranded pods or failures")]
     return Section("The cluster", (*running, *held))
 

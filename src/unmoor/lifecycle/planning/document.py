@@ -195,7 +195,8 @@ class Plan(Part):
 
     It isComplete when nothing more pays; end says why it ends. It isSafe unless something is
     missing from the input that could forbid a command. With whatIf it is about another cluster than
-    the real one. The controller is what runs the cluster now.
+    the real one. The controller is what runs the cluster now. The digest is a checksum of the other
+    fields, by which unmoor apply refuses an edited plan.
     """
 
     at: datetime
@@ -216,3 +217,4 @@ class Plan(Part):
     left_out: tuple[LeftOut, ...] = ()
     api_version: str = API_VERSION
     kind: str = "Plan"
+    digest: str = ""

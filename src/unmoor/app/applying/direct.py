@@ -1,0 +1,153 @@
+"""Deletes nodes without a controller: cordon, drain as ``unmoor drain`` does, delete.
+
+Must not: delete a pod other than by eviction, delete a node that has pods, remove a finalizer, or
+lift somebody else's cordon.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from http import HTTPStatus
+
+from unmoor.app.applying.target import Target
+from unmoor.app.cli.command import Failure
+from unmoor.app.draining import Change, Draining, Ports
+from unmoor.lifecycle import effects
+from unmoor.model import names
+from unmoor.model.base import JSON
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.kinds import NODES, PODS, ref_of
+from unmoor.model.node import Node
+from unmoor.model.pod import Pod
+from unmoor.model.wording import named
+from unmoor.policy import settling
+from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
+from unmoor.runtime.recorder import EventRecorder
+
+CLAIM = "apply"
+"""The value of ``unmoor.dev/cordoned`` on a node that was cordoned from here."""
+CONFLICTS_MAX = 5
+
+
+def is_claimed(node: Node) -> bool:
+    """True when ``unmoor apply`` has cordoned the node and not deleted it."""
+    return node.metadata.annotations.get(names.CORDONED) == CLAIM and not node.is_deleting
+
+
+def has_workload(pods: Sequence[Pod]) -> bool:
+    """True when one of these pods would be killed by the deletion of its Node."""
+    return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
+
+
+def machine_note(node: Node) -> str:
+    """Say what becomes of the machine when this Node, as the server has it, is deleted."""
+    machine = f"machine {node.provider_id or '(no providerID)'} of node {node.name}"
+    if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
+        return f"{machine} KEEPS RUNNING and is billed: terminate it, and shrink its node group"
+    if names.MANAGED_BY in node.metadata.annotations:
+        return f"{machine} KEEPS RUNNING and is billed until unmoor runs again and terminates it"
+    return f"{machine} is left to Karpenter: it runs and is billed as long as the Node exists"
+
+
+class Remover:
+    """The writes of one command. Methods raise Failure and PortError."""
+
+    def __init__(self, target: Target, note: Callable[[str], None]) -> None:
+        """``note`` is told what a person has to know afterwards."""
+        self._target, self._note = target, note
+
+    async def cordon(self, node: Node) -> None:
+        """Cordon a node, and claim the cordon unless it was there."""
+        await self._as_seen(
+            node, lambda now: self._patch(now, effects.cordon(now, claim=CLAIM).body)
+        )
+        self._target.say(f"node {node.name} is cordoned")
+
+    async def release(self, nodes: Sequence[Node]) -> None:
+        """Lift our cordons from those that are still there; failures are noted."""
+
+        async def uncordon(now: Node) -> None:
+            if is_claimed(now):
+                meta = {"annotations": {names.CORDONED: None}}
+                await self._patch(now, {"metadata": meta, "spec": {"unschedulable": None}})
+                self._note(f"node {now.name} is uncordoned again")
+
+        async def attempt(node: Node) -> None:
+            try:
+                await self._as_seen(node, uncordon)
+            except (PortError, Failure) as error:
+                self._note(f"it may be cordoned still ({error}): kubectl uncordon {node.name}")
+
+        await asyncio.gather(*map(attempt, nodes))
+
+    async def drain(self, node: Node) -> None:
+        """Evict its pods under their budgets, without any deadline."""
+        api, clock = self._target.api, self._target.clock
+        recorder = EventRecorder(api, clock, component="unmoor-apply")
+        sending = asyncio.create_task(recorder.run())
+        try:
+            draining = Draining(Ports(api, clock, recorder), node.name, self._show)
+            end = await draining.run(deadline_s=None, timeout_s=None)
+        finally:
+            sending.cancel()
+        if end.given_up:
+            raise Failure(f"node {node.name} is not deleted: {named(end.given_up)} did not leave")
+        if not end.is_drained:
+            raise Failure(f"node {node.name} is not drained", end.blockers)
+
+    async def delete(self, node: Node) -> None:
+        """Delete a drained node, unless it is uncordoned or has pods again."""
+
+        async def write(now: Node) -> None:
+            if not now.is_cordoned:
+                raise Failure(f"somebody has uncordoned node {now.name}")
+            page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={now.name}"))
+            if page.broken or has_workload(page.items):
+                raise Failure(f"node {now.name} is not deleted: a pod came after the drain")
+            # Before the request: the answer may be lost, and the Node alone names the machine.
+            self._target.say(f"deleting the Node; {machine_note(now)}")
+            seen = DeleteOptions(uid=now.uid, resource_version=now.metadata.resource_version)
+            doubt = f"if `kubectl get node {now.name}` shows that its deletion went through: "
+            try:
+                await self._target.api.delete(ref_of(now), seen)
+                doubt = ""
+            finally:
+                self._note(doubt + machine_note(now))
+
+        await self._as_seen(node, write)
+
+    async def settle(self, moved: Sequence[MovedOwner]) -> None:
+        """Wait until these owners have as many ready pods as before (R3)."""
+        async for waited_s in self._target.pauses():
+            view = (await self._target.survey()).store
+            if not (left := settling.unsettled(view, moved)):
+                return
+            if waited_s >= view.settings.cadence.moved_pods_limit_s:
+                raise Failure("moved pods are not ready again", list(map(str, left)))
+            self._target.say(f"waiting: {left[0]}")
+
+    def _show(self, change: Change) -> None:
+        who = f"pod {change.pod}" if change.pod else f"node {change.node}"
+        if change.state != "cordoned":
+            self._target.say(": ".join(filter(None, (who, change.state, change.message))))
+
+    async def _patch(self, node: Node, body: JSON) -> None:
+        seen = {"uid": node.uid, "resourceVersion": node.metadata.resource_version}
+        await self._target.api.patch(
+            ref_of(node), body | {"metadata": body.get("metadata", {}) | seen}
+        )
+
+    async def _as_seen(self, node: Node, write: Callable[[Node], Awaitable[None]]) -> None:
+        """Write to the server's version of this very node: a survey's may be converted."""
+        for _ in range(CONFLICTS_MAX):
+            now = await self._target.get(NODES, node.name)
+            try:
+                if now is not None and now.uid == node.uid:
+                    await write(now)
+            except ApiError as error:
+                if error.code != HTTPStatus.CONFLICT:
+                    raise
+            else:
+                return
+        raise Failure(f"node {node.name} changed {CONFLICTS_MAX} times while it was written to")
