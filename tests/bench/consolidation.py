@@ -15,7 +15,7 @@ from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
 CLUSTERS = (100, 300, 1_000)
 WAYS = {"ours": "our way", "plain": "the page's plain way"}
 MINUTES = ("10", "20")
-LONG_LIMIT_S = 3_600
+LONG_LIMIT_S = 10_800
 CHURNED = 1_000
 CHURN_MINUTES = 60
 GOAL_OF_BOUND = 1.10

@@ -131,6 +131,7 @@ def test_a_lost_answer_makes_no_second_machine() -> None:
             {"spec__limits": Limits(resources={"cpu": "32"}), "status__resources": {"cpu": "64"}},
             "makes no machine now",
         ),
+        ({"spec__limits": Limits(resources={"cpu": "1"})}, "may have 1"),
         ({"spec__weight": 1000}, "not valid"),
     ],
 )
