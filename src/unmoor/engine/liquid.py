@@ -10,6 +10,7 @@ Must not: know why a node may go, or who may run where.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
@@ -99,14 +100,16 @@ def by_resources(asked: Liquid) -> float:
     That is concave in both prices, and below the optimum for all of them, so where the search for
     the best ones stops, it is a bound all the same.
     """
-    homes = [_part(one.price_usd_per_h, _whole(asked, one)) for one in asked.homes if one.may_go]
+    homes = Counter(
+        _part(one.price_usd_per_h, _whole(asked, one)) for one in asked.homes if one.may_go
+    )
     moving = (_moving(asked, one) for one in asked.homes if one.may_go)
     there = total(one.free for one in asked.homes if not one.may_go)
     wanted, free = _part(0.0, total(moving)), _part(0.0, there)
     offers = _useful(_part(one.price_usd_per_h, one.room) for one in asked.offers)
 
     def worth(cpu: float, memory: float) -> float:
-        over = (min(one.price - one.worth(cpu, memory), 0.0) for one in homes)
+        over = (many * min(one.price - one.worth(cpu, memory), 0.0) for one, many in homes.items())
         return wanted.worth(cpu, memory) - free.worth(cpu, memory) + sum(over)
 
     def best_for(cpu: float) -> float:

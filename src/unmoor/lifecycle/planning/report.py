@@ -11,6 +11,7 @@ from statistics import mean
 from msgspec.structs import replace
 
 from unmoor.engine.sites import Tenants
+from unmoor.lifecycle.explaining.vocabulary import translated
 from unmoor.lifecycle.planning import blockers, document
 from unmoor.lifecycle.planning.commands import MONEY_DIGITS, per_hour, per_month
 from unmoor.lifecycle.planning.projection import Projection
@@ -50,7 +51,7 @@ def plan_of(
     before = _totals(first)
     return document.Plan(
         at=moment.wall,
-        commands=tuple(commands),
+        commands=tuple(replace(one, reason=translated(first, one.reason)) for one in commands),
         before=before,
         after=_totals(sequence.world),
         bound=_bound(first, commands) if before.price_per_hour else None,
@@ -100,7 +101,7 @@ def _nodes(
     added = {new.name: at for at, one in enumerate(commands) for new in one.replacements}
     stays: dict[str, list[document.Stay]] = {}
     for one in sequence.verdicts:
-        stay = document.Stay(str(one.method), str(one.reason), one.message)
+        stay = document.Stay(str(one.method), str(one.reason), translated(first, one.message))
         if not one.is_refusal:
             message = "it is a candidate, but the plan ends before its turn"
             stay = replace(stay, reason=str(Reason.NEXT_COMMAND), message=message)
