@@ -24,12 +24,14 @@ from tests.lifecycle.replacing import (
     underused,
 )
 from tests.lifecycle.rows import DEPROVISIONING
-from tests.policy.underused import consolidated
+from tests.policy.underused import TYPES, consolidated
+from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.effects import Create
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
 from unmoor.model.provisioner import Limits
 from unmoor.model.requirement import NodeSelectorRequirement
+from unmoor.policy.provisionable import Wanting
 from unmoor.policy.verdict import Reason
 
 # It does not come up (spec 4.1, 4.2).
@@ -196,3 +198,16 @@ def test_a_price_that_means_nothing_is_one_that_nobody_knows(price: str) -> None
 
     [made] = [one for one in world.done(Create) if one.ref.kind == "Machine"]
     assert "price unknown" in made.why
+
+
+def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
+    world = underused()
+    world.change(world.view.provisioner("default"), spec__limits=Limits(resources={"cpu": "40"}))
+    world.fails = is_of_machines
+    world.run(*ROWS, for_s=QUIET_S + 2)
+    scene, _ = provisioning.planned(
+        world.view, Wanting(), TYPES, provisioning.Memory(), world.moment
+    )
+
+    assert len(world.names("Machine")) == 1
+    assert [one.remaining for one in scene.templates] == [{"cpu": (40 - 32 - 4) * 1000}]

@@ -15,14 +15,12 @@ from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.engine.limits import Left
-from unmoor.engine.scenery import scene_of
 from unmoor.lifecycle import commitment, doubtful, new_machine, refusals
 from unmoor.lifecycle.effects import AnyEffect, Fact, Publish
 from unmoor.lifecycle.new_machine import Purpose
 from unmoor.lifecycle.refusals import Refused
 from unmoor.lifecycle.step import Step
-from unmoor.model import names, resources
+from unmoor.model import names
 from unmoor.model.disruption import Disruption, Replacement
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import LIVING_CONDITIONS, MACHINE_DRIFTED, Machine
@@ -32,7 +30,7 @@ from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.snapshot import View
-from unmoor.policy import methods, stock
+from unmoor.policy import methods, on_order, stock
 
 AT_ONCE_MAX = 1_000
 """So many are made in one step."""
@@ -79,7 +77,8 @@ def state_of(view: View, command: Disruption, moment: Moment) -> State:
     if failed := {name: words for name, words in why.items() if words}:
         return Failed(failed)
     if new := tuple(one for one, machine in found if machine is None):
-        return Failed(over) if (over := _over_limits(view, command, new)) else Creating(new)
+        over = on_order.over_limits(view, command, new)
+        return Failed(over) if over else Creating(new)
     there = [machine for _, machine in found if machine is not None]
     if seen := tuple(one for one in there if one.name not in command.status.launched):
         return Recording(seen)
@@ -106,25 +105,6 @@ def _why_failed(
         # Else it would be the next to be replaced, and so on for ever.
         return f"it has drifted itself before it was up: {drifted.reason}: {drifted.message}"
     return ""
-
-
-def _over_limits(view: View, command: Disruption, new: tuple[Replacement, ...]) -> dict[str, str]:
-    """R41, once more: machines for pending pods may have used up a limit since the last look."""
-    makers = (view.provisioner(one.provisioner) for one in new)
-    if not any(one is not None and one.limits for one in makers):
-        return {}
-    sold, found = stock.by_name(view), {}
-    scene = scene_of(view, tuple(sold.values()), without=[one.name for one in command.nodes])
-    for maker in scene.templates:
-        mine = [one for one in new if one.provisioner == maker.provisioner]
-        capacity = resources.total(
-            resources.largest(*(sold[name].capacity for name in one.instance_types if name in sold))
-            for one in mine
-        )
-        left = Left(provisioner=maker.provisioner, amounts=maker.remaining, limits=maker.limits)
-        if over := left.refusals(capacity):
-            found |= {one.name: str(over[0]) for one in mine}
-    return found
 
 
 def lost(view: View, command: Disruption) -> str:
