@@ -24,10 +24,12 @@ from unmoor.model.duration import format_duration
 from unmoor.model.moment import rfc3339
 from unmoor.model.money import usd
 from unmoor.model.wording import counted, joined, named
+from unmoor.policy.verdict import Reason
 
 WIDTH = 100
 FINDINGS_SHOWN = 5
 """Of one rule, unless all are asked for."""
+_NOT_TRIGGERED = {Reason.NOT_CONFIGURED, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED, Reason.NOT_EMPTY}
 
 
 def show(survey: Survey, output: str, report: object, lines: Iterable[str]) -> None:
@@ -81,8 +83,9 @@ def _section(section: Section, width: int, now: datetime) -> Iterator[str]:
         if result is Result.SKIP:
             yield from _wrapped("  -       ", f"not reached: {joined(one.name for one in gates)}")
         else:
-            word = result.upper() if result is Result.REFUSE else str(result)
             for gate in gates:
+                word = result.upper() if result is Result.REFUSE else str(result)
+                word = "no" if gate.reason in _NOT_TRIGGERED else word
                 yield from _gate(f"  {word:<8}{gate.name:<{width}}  ", gate.message, gate, now)
 
 
@@ -98,7 +101,7 @@ def _gate(head: str, text: str, gate: Gate, now: datetime) -> Iterator[str]:
 
 def _unplaced(pod: Unplaced) -> Iterator[str]:
     if not pod.destinations:
-        yield f"  No place either: unmoor explain pod/{pod.pod}"
+        yield f"  Closest destinations: unmoor explain pod/{pod.pod}"
         return
     yield from ("", f"Closest destinations for {pod.pod}, and what is missing there")
     for one in pod.destinations:

@@ -153,10 +153,10 @@ def _one_of(key: str, *values: str) -> Requirements:
 class Run:
     """One simulation: what has been promised so far."""
 
-    def __init__(self, scene: Scene) -> None:
-        """Start with the scene as it stands."""
+    def __init__(self, scene: Scene, standing: list[Standing] | None = None) -> None:
+        """Start with the scene as it stands, or with its places as in ``standing``."""
         self.scene = scene
-        self.standing = [Standing(place, scene.view) for place in scene.places]
+        self.standing = standing or [Standing(place, scene.view) for place in scene.places]
         self.opened = [Opened(one.name, one, one.types) for one in scene.started]
         self.remaining = {one.provisioner: one.remaining for one in scene.templates}
         self.has_soft_taints = scene.has_soft_taints

@@ -169,8 +169,7 @@ def _looks_at_offer(template: Template, wish: Wish) -> int:
 
 
 def _replayed(greedy: Greedy) -> oracle.Run:
-    run = oracle.Run(greedy.scene)
-    run.standing = [greedy.ground.site(at) for at in range(greedy.ground.count)]
+    run = oracle.Run(greedy.scene, [greedy.ground.site(at) for at in range(greedy.ground.count)])
     run.opened = [machine.as_opened(greedy.types) for machine in greedy.fleet.all]
     run.remaining |= greedy.remaining
     run.watched = greedy.watched

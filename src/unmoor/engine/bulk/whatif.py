@@ -269,7 +269,8 @@ class WhatIf:
         """Who knows the reasons for one question: a simulation of its own, kept till the next."""
         known = self._explaining
         if known is None or known[0] is not pods:
-            compiled = Greedy(scene.without(gone), pods)
+            tenants = self.tenants if scene is self.scene else None
+            compiled = Greedy(scene.without(gone), pods, tenants=tenants)
             compiled.begin(pods)
             compiled.run()
             known = self._explaining = (pods, Explainer(compiled))

@@ -173,7 +173,8 @@ def _staying(look: Look, node: Node, found: Explanation, asked: Sequence[Section
         answer = f"Node {node.name} stays: no method has a reason to remove it now."
         return replace(found, answer=answer, because=(*own, *found.because))
     refusing = {gate.name for one in wanting for gate in one.refusals}
-    answer = f"Node {node.name} stays: something blocks {joined(one.method for one in wanting)}."
+    blockers = joined(sorted(refusing | {one.name for one in found.because}))
+    answer = f"Node {node.name} stays: {wanting[0].method} is blocked ({blockers})."
     found = replace(found, answer=answer, because=(*found.because, *own))
     in_sets = {str(row.method) for row in methods.METHODS if row.is_for_price}
     if any(

@@ -138,8 +138,8 @@ def _of_method(look: Look, nodes: Sequence[Node], row: methods.Row) -> Section:
         found.append(
             replace(
                 first,
-                name=counted(len(order), "node"),
-                message=f"{first.message} ({named(order)})",
+                name=f"{len(order):,} of {counted(len(nodes), 'node')}",
+                message=first.message + (f" ({named(order)})" if len(order) < len(nodes) else ""),
                 evidence={"nodes": len(order), "names": ",".join(order)},
             )
         )
