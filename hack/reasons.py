@@ -65,6 +65,7 @@ def sayings() -> dict[str, list[tuple[str, str]]]:
 @functools.cache
 def functions() -> tuple[tuple[Path, ast.FunctionDef], ...]:
     paths = sorted(path for package in DECIDING for path in (SRC / package).rglob("*.py"))
+    paths = [path for path in paths if path.parent.name != "explaining"]  # it only repeats them
     bodies = [(path, ast.parse(path.read_text()).body) for path in paths]
     return tuple(
         (p, node) for p, body in bodies for node in body if isinstance(node, ast.FunctionDef)

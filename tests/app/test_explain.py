@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import json
 import re
@@ -11,6 +12,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from tests.app import loopback
+from tests.app.test_rbac import allows
 from tests.builders import changed
 from unmoor.app.cli import main
 from unmoor.app.survey import from_files
@@ -134,3 +137,14 @@ def test_history_has_the_real_saving_beside_the_predicted_one(tmp_path: Path) ->
     assert "c-1 Succeeded 1m30s 1 3 (2) 0.5 0.4" in " ".join(run("history", path).split())
     assert json.loads(run("history --node a --since 1h -o json", path))["commands"] == []
     assert "0.4 USD/h (292 USD a month)" in run("explain disruption/c-1", path)
+
+
+async def test_a_live_cluster_is_only_listed_as_the_reader_role_allows(tmp_path: Path) -> None:
+    async with loopback.cluster(tmp_path) as cluster:
+        await cluster.node("a")
+
+        for call in ("explain node/a", "check", "history"):
+            await asyncio.to_thread(run, f"{call} --kubeconfig {cluster.kubeconfig}", None)
+
+        assert {one.verb for one in cluster.asked} == {"list"}
+        assert all(allows(one, "rbac-reader.yaml") for one in cluster.asked)

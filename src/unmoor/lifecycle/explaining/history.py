@@ -82,7 +82,8 @@ def _sum(amounts: Iterable[float | None]) -> float:
 def entry_of(command: Disruption) -> Entry:
     """Read one command."""
     spec, status = command.spec, command.status
-    began, ended = status.started_at or command.metadata.creation_timestamp, status.finished_at
+    starts = filter(None, (command.metadata.creation_timestamp, status.started_at))
+    began, ended = min(starts, default=None), status.finished_at
     saving, pods = _result(command)
     return Entry(
         name=command.name,
