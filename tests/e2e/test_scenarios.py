@@ -55,7 +55,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 async def test_scenario(name: str, plane: controlplane.ControlPlane) -> None:
     """It holds on the real control plane."""
-    async with _stage(plane) as stage:
+    async with real_stage(plane) as stage:
         try:
             await SCENARIOS[name](stage)
         except AssertionError as error:
@@ -114,7 +114,7 @@ class _RealProcess:
 
 
 @asynccontextmanager
-async def _stage(plane: controlplane.ControlPlane) -> AsyncIterator[Stage]:
+async def real_stage(plane: controlplane.ControlPlane) -> AsyncIterator[Stage]:
     clock = SystemClock()
     types = {one.name: one for one in ec2_types()}
     chosen = config.load(path=str(plane.kubeconfig))

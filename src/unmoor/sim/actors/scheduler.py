@@ -161,12 +161,16 @@ class Scheduler(Actor):
             await self._say(pod, UNSCHEDULABLE, str(no), moment)
         return None
 
+    def choose(self, wish: Wish, floor: Floor) -> str | No:
+        """Return the node for a pod, or why there is none; a subclass may choose otherwise."""
+        return place(wish, floor)
+
     async def _place(self, pod: Pod) -> No | None:
         """Bind the pod to the best node, or have its claims bound first; say why there is none."""
         self._release(pod)
         self._floor.refresh([*self._bound.values(), *self._reserved.values()])
         wish = musts_of(pod, self.store)
-        found = place(wish, self._floor)
+        found = self.choose(wish, self._floor)
         if isinstance(found, No):
             return found
         claims = self._unbound(pod)

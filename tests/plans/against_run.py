@@ -1,0 +1,173 @@
+"""A plan beside what the controller does with the same cluster, in virtual time."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+from collections.abc import Iterable
+from unmoor.model.base import Key
+
+from unmoor.app.replay.world import Restored
+from unmoor.app.survey import Survey, from_files
+from unmoor.engine.wish import Wish
+from unmoor.lifecycle.commitment import key_of
+from unmoor.lifecycle.planning import document
+from unmoor.lifecycle.planning.projection import Projection
+from unmoor.lifecycle.planning.sequence import Scope, Sequence
+from unmoor.model import kinds
+from unmoor.model.disruption import Disruption
+from unmoor.model.instance import price_at
+from unmoor.model.snapshot import View
+from unmoor.runtime.ports import Query
+import msgspec
+from tempfile import NamedTemporaryFile
+from unmoor.model.moment import rfc3339
+from unmoor.sim.apiserver.storage import Entry
+from unmoor.sim import virtual
+from unmoor.sim.actors.floor import Floor
+from unmoor.sim.actors.placing import No, refusals_of
+from unmoor.sim.actors.scheduler import Scheduler
+
+WARM_UP_S = 360
+LIMIT_S = 6 * 3600
+POLL_S = 5
+
+
+class Act(NamedTuple):
+    """What is compared of a command. ``replacements``: the Provisioner and types of each."""
+
+    method: str
+    nodes: frozenset[str]
+    replacements: tuple[tuple[str, frozenset[str]], ...]
+
+
+def act_of(method: str, nodes: Iterable[str], replacements: Iterable[Any]) -> Act:
+    types = tuple((one.provisioner, frozenset(one.instance_types)) for one in replacements)
+    return Act(method, frozenset(nodes), types)
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """Commands and the final price (USD/h), as planned and as run."""
+
+    planned: list[Act]
+    run: list[Act]
+    planned_price: float
+    run_price: float
+
+    @property
+    def error(self) -> float:
+        """The share by which the run ends above the plan."""
+        return self.run_price / self.planned_price - 1 if self.planned_price else self.run_price
+
+
+async def _dumped(world: Restored) -> Survey:
+    """The cluster as it is now, by way of a dump."""
+    pages = [await world.api.list(one, Query()) for one in kinds.KINDS.values()]
+    items = [world.server.get(kinds.ref_of(obj)) for page in pages for obj in page.items]
+    about = {"takenAt": rfc3339(world.clock.wall())}
+    with NamedTemporaryFile(suffix=".json", buffering=0) as file:
+        file.write(msgspec.json.encode({"kind": "List", "unmoor": about, "items": items}))
+        return from_files([file.name])
+
+
+class Trial:
+    """One dump under one controller.
+
+    ``is_bound``: the scheduler binds as planned. ``is_warm``: the controller first runs for six
+    minutes without disrupting, and the plan is made then; otherwise the controller has never seen
+    the cluster, and starts when the plan is made.
+    """
+
+    def __init__(self, survey: Survey, *, is_bound: bool, is_warm: bool) -> None:
+        self.survey, self.is_bound, self.is_warm = survey, is_bound, is_warm
+        self.plan: list[document.Command] = []
+        self.commands: dict[str, Disruption] = {}
+        self._node_of: dict[str, str] = {}
+
+    def compare(self, scope: Scope = Scope()) -> Comparison:
+        """Run for ``scope.steps`` commands, or until the controller has idled for its wait."""
+        return virtual.run(self._play(scope))
+
+    async def _play(self, scope: Scope) -> Comparison:
+        quiet = {"unmoor.quietAfterStart": f"{WARM_UP_S}s"} if self.is_warm else {}
+        world = self.world = Restored(self.survey, settings=quiet)
+        if self.is_bound:
+            world.scheduler = _AsPlanned(self)
+        async with world:
+            world.server.observers.append(self._written)
+            unmoor = world.unmoor()
+            if self.is_warm:
+                await unmoor.start()
+            await world.clock.sleep(WARM_UP_S - 1 if self.is_warm else 1)
+            survey = await _dumped(world)
+            sequence = Sequence(Projection(survey.store, survey.moment), scope)
+            self.plan = list(sequence)
+            if not self.is_warm:
+                await unmoor.start()
+            await self._until_idle(scope)
+            unmoor.check()
+            await unmoor.stop()
+        alias = {node: name for name, node in self.replacement_nodes().items()}
+        specs = [one.spec for one in self.commands.values()]
+        return Comparison(
+            [act_of(one.method, one.nodes, one.replacements) for one in self.plan],
+            [
+                act_of(one.method, (alias.get(n.name, n.name) for n in one.nodes), one.replacements)
+                for one in specs
+            ],
+            self._price(sequence.world),
+            self._price(world.stage.store),
+        )
+
+    async def _until_idle(self, scope: Scope) -> None:
+        idle_s = 0
+        while idle_s <= scope.wait_s and len(self.commands) != scope.steps:
+            assert self.world.clock.now().mono < LIMIT_S, "the controller does not come to rest"
+            before = len(self.commands)
+            await self.world.clock.sleep(POLL_S)
+            is_busy = any(one.is_running for one in self.commands.values())
+            idle_s = 0 if is_busy or len(self.commands) > before else idle_s + POLL_S
+
+    def _written(self, resource: kinds.Resource[Any], entry: Entry) -> None:
+        name = entry.obj["metadata"]["name"]
+        if resource.kind == "Disruption" and not self.survey.store.disruption(name):
+            self.commands[name] = msgspec.convert(entry.obj, Disruption)
+        elif resource.kind == "Machine" and (node := entry.obj.get("status", {}).get("nodeName")):
+            self._node_of[name] = node
+
+    def replacement_nodes(self) -> dict[str, str]:
+        """The real node of each replacement of the plan, mapped by order."""
+        planned = (new.name for one in self.plan for new in one.replacements)
+        real = (new.name for one in self.commands.values() for new in one.spec.replacements)
+        return {a: self._node_of.get(b, b) for a, b in zip(planned, real, strict=False)}
+
+    def target(self, pod: Key) -> str | None:
+        """Where the plan puts this pod by the command that is running."""
+        origin = self.world.successors.origin
+        for command in reversed(self.plan[: len(self.commands)]):
+            for move in command.moves:
+                if origin.get(key_of(move.pod)) == origin.get(pod, pod):
+                    return self.replacement_nodes().get(move.to, move.to)
+        return None
+
+    def _price(self, view: View) -> float:
+        types = {one.name: one for one in self.survey.types}
+        prices = (price_at(types, node.metadata.labels) or 0 for node in view.sorted(kinds.NODES))
+        return round(sum(prices), 6)
+
+
+class _AsPlanned(Scheduler):
+    """A moved pod waits until the filters let it onto its planned node."""
+
+    def __init__(self, trial: Trial) -> None:
+        super().__init__(trial.world.stage)
+        self._trial = trial
+
+    def choose(self, wish: Wish, floor: Floor) -> str | No:
+        target = self._trial.target(wish.pod.key)
+        if target is None or target not in floor.sites:
+            return super().choose(wish, floor)
+        if dict(zip(floor.sites, refusals_of(wish, floor), strict=True))[target]:
+            return No(len(floor.sites), problem=f"{target} does not take it")
+        return target

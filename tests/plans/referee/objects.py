@@ -1,0 +1,171 @@
+"""Pods, nodes, quantities and selectors, read from raw JSON as the Kubernetes API defines them."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from decimal import Decimal
+from functools import cache, cached_property
+from math import ceil
+from typing import Any, TypeAlias
+
+JSON: TypeAlias = dict[str, Any]
+HOSTNAME = "kubernetes.io/hostname"
+ZONE = "topology.kubernetes.io/zone"
+TYPE = "node.kubernetes.io/instance-type"
+CAPACITY_TYPE = "karpenter.sh/capacity-type"
+POOL_LABELS = {"Provisioner": "karpenter.sh/provisioner-name", "NodePool": "karpenter.sh/nodepool"}
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+_SUFFIXES = {one.strip(): Decimal(1000) ** at for at, one in enumerate("num kMGTPE", -3)} | {
+    f"{one}i": Decimal(1024) ** at for at, one in enumerate("KMGTPE", 1)
+}
+
+
+def dig(obj: Any, path: str) -> Any:
+    """The value at a dotted path; {} for one that is missing or null."""
+    for step in path.split("."):
+        if (obj := obj.get(step)) is None:
+            return {}
+    return obj
+
+
+def key_of(obj: JSON) -> str:
+    return f"{obj['metadata'].get('namespace', '')}/{obj['metadata']['name']}".lstrip("/")
+
+
+def is_ready(obj: JSON) -> bool:
+    return any((c["type"], c["status"]) == ("Ready", "True") for c in dig(obj, "status.conditions"))
+
+
+@cache
+def _thousandths(quantity: str) -> int:
+    number = quantity.rstrip("numkKMGTPEi")
+    return ceil(Decimal(number) * _SUFFIXES[quantity[len(number) :]] * 1000)
+
+
+def amounts(resources: JSON) -> Counter[str]:
+    """In thousandths of each resource's unit."""
+    return Counter({name: _thousandths(str(one)) for name, one in resources.items()})
+
+
+def seconds(duration: str) -> float:
+    units = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
+    return sum(float(n) * units[unit] for n, unit in re.findall(r"([\d.]+)(ms|[hms])", duration))
+
+
+def satisfies(labels: Mapping[str, str], expressions: Iterable[JSON]) -> bool:
+    return all(_holds(labels.get(e["key"]), e["operator"], dig(e, "values")) for e in expressions)
+
+
+def _holds(value: str | None, operator: str, values: list[str]) -> bool:
+    if operator in {"In", "NotIn"}:
+        return (value in values) == (operator == "In")
+    if operator in {"Exists", "DoesNotExist"}:
+        return (value is not None) == (operator == "Exists")
+    if value is None or not value.removeprefix("-").isdigit():
+        return False
+    above = int(value) - int(values[0])
+    return {"Gt": above > 0, "Lt": above < 0, "Gte": above >= 0, "Lte": above <= 0}[operator]
+
+
+def selects(selector: JSON | None, labels: Mapping[str, str]) -> bool:
+    return (
+        selector is not None
+        and dig(selector, "matchLabels").items() <= labels.items()
+        and satisfies(labels, dig(selector, "matchExpressions"))
+    )
+
+
+@dataclass(eq=False)
+class Node:
+    """``price`` in USD/h; ``raw`` is empty for a replacement."""
+
+    name: str
+    labels: dict[str, str]
+    taints: list[JSON]
+    allocatable: Counter[str]
+    price: float | None
+    raw: JSON = field(default_factory=dict)
+    pods: dict[str, Pod] = field(default_factory=dict)
+
+    @property
+    def pool(self) -> str:
+        return next((self.labels[key] for key in POOL_LABELS.values() if key in self.labels), "")
+
+    @property
+    def is_up(self) -> bool:
+        is_going = dig(self.raw, "metadata.deletionTimestamp")
+        return not self.raw or (is_ready(self.raw) and not is_going)
+
+    def matches(self, node_selector: JSON) -> bool:
+        return not node_selector or any(
+            any(term.values())
+            and satisfies(self.labels, dig(term, "matchExpressions"))
+            and satisfies({"metadata.name": self.name}, dig(term, "matchFields"))
+            for term in node_selector["nodeSelectorTerms"]
+        )
+
+
+class Pod:
+    """``node``: where it is now, None while it has no place."""
+
+    def __init__(self, raw: JSON) -> None:
+        meta = raw["metadata"]
+        self.raw, self.key, self.spec = raw, key_of(raw), raw["spec"]
+        self.namespace, self.labels = meta["namespace"], dig(meta, "labels")
+        self.annotations = dig(meta, "annotations")
+        owners = (one["kind"] for one in dig(meta, "ownerReferences") if one.get("controller"))
+        self.owner = next(owners, "")
+        is_static = "kubernetes.io/config.mirror" in self.annotations
+        self.is_fixed = is_static or self.owner in {"DaemonSet", "Node"}
+        self.is_terminating = bool(meta.get("deletionTimestamp"))
+        self.node: Node | None = None
+
+    @cached_property
+    def requests(self) -> Counter[str]:
+        """The peak over its init phase and its life, with its overhead and one pod slot."""
+        running, peak = Counter[str](), Counter[str]()
+        for one in dig(self.spec, "initContainers"):
+            peak |= running + _requested(one)
+            if one.get("restartPolicy") == "Always":
+                running += _requested(one)
+        peak |= sum(map(_requested, self.spec["containers"]), running)
+        limits, own = (amounts(dig(self.spec, f"resources.{k}")) for k in ("limits", "requests"))
+        return Counter({**limits, **peak, **own}) + amounts({**dig(self.spec, "overhead"), "pods": 1})
+
+    @cached_property
+    def ports(self) -> list[tuple[int, str, str]]:
+        """Port, protocol and address ("" for all) of each host port."""
+        sidecars = (one for one in dig(self.spec, "initContainers") if one.get("restartPolicy"))
+        number = "containerPort" if self.spec.get("hostNetwork") else "hostPort"
+        return [
+            (port[number], port.get("protocol", "TCP"), re.sub(r"^[0.]+$", "", port.get("hostIP", "")))
+            for one in (*self.spec["containers"], *sidecars)
+            for port in dig(one, "ports")
+            if port.get(number)
+        ]
+
+    def wants(self, node: Node) -> bool:
+        """Its nodeSelector and its required node affinity hold."""
+        is_selected = dig(self.spec, "nodeSelector").items() <= node.labels.items()
+        return is_selected and node.matches(dig(self.spec, f"affinity.nodeAffinity.{REQUIRED}"))
+
+    def tolerates(self, node: Node) -> bool:
+        return all(
+            any(_tolerates(one, taint) for one in dig(self.spec, "tolerations"))
+            for taint in node.taints
+            if taint["effect"] != "PreferNoSchedule"
+        )
+
+
+def _requested(container: JSON) -> Counter[str]:
+    return amounts(dig(container, "resources.limits") | dig(container, "resources.requests"))
+
+
+def _tolerates(toleration: JSON, taint: JSON) -> bool:
+    if any(toleration.get(one) not in {None, "", taint[one]} for one in ("key", "effect")):
+        return False
+    is_equal: bool = toleration.get("value", "") == taint.get("value", "")
+    return is_equal or toleration.get("operator") == "Exists"
