@@ -20,17 +20,21 @@ from unmoor.model.instance import price_at
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
 import msgspec
+from math import inf
 from tempfile import NamedTemporaryFile
 from unmoor.model.moment import rfc3339
 from unmoor.sim.apiserver.storage import Entry
 from unmoor.sim import virtual
 from unmoor.sim.actors.floor import Floor
 from unmoor.sim.actors.placing import No, refusals_of
-from unmoor.sim.actors.scheduler import Scheduler
+from unmoor.sim.actors.scheduler import WAITING, Scheduler
 
 WARM_UP_S = 360
-LIMIT_S = 6 * 3600
+LIMIT_S = 3600
+PATIENCE_S = 60
 POLL_S = 5
+TOLERANCE = 0.05
+WAIT_S = 120
 
 
 class Act(NamedTuple):
@@ -56,6 +60,11 @@ class Comparison:
     run_price: float
 
     @property
+    def is_equal(self) -> bool:
+        """The price shows a command that was begun as planned and then cancelled."""
+        return (self.planned, self.planned_price) == (self.run, self.run_price)
+
+    @property
     def error(self) -> float:
         """The share by which the run ends above the plan."""
         return self.run_price / self.planned_price - 1 if self.planned_price else self.run_price
@@ -79,13 +88,13 @@ class Trial:
     the cluster, and starts when the plan is made.
     """
 
-    def __init__(self, survey: Survey, *, is_bound: bool, is_warm: bool) -> None:
+    def __init__(self, survey: Survey, *, is_bound: bool, is_warm: bool = True) -> None:
         self.survey, self.is_bound, self.is_warm = survey, is_bound, is_warm
         self.plan: list[document.Command] = []
         self.commands: dict[str, Disruption] = {}
         self._node_of: dict[str, str] = {}
 
-    def compare(self, scope: Scope = Scope()) -> Comparison:
+    def compare(self, scope: Scope = Scope(wait_s=WAIT_S)) -> Comparison:
         """Run for ``scope.steps`` commands, or until the controller has idled for its wait."""
         return virtual.run(self._play(scope))
 
@@ -122,8 +131,9 @@ class Trial:
 
     async def _until_idle(self, scope: Scope) -> None:
         idle_s = 0
-        while idle_s <= scope.wait_s and len(self.commands) != scope.steps:
-            assert self.world.clock.now().mono < LIMIT_S, "the controller does not come to rest"
+        while idle_s <= scope.wait_s and len(self.commands) < (scope.steps or inf):
+            if self.world.clock.now().mono > LIMIT_S:
+                raise TimeoutError("the controller does not come to rest")
             before = len(self.commands)
             await self.world.clock.sleep(POLL_S)
             is_busy = any(one.is_running for one in self.commands.values())
@@ -145,7 +155,7 @@ class Trial:
     def target(self, pod: Key) -> str | None:
         """Where the plan puts this pod by the command that is running."""
         origin = self.world.successors.origin
-        for command in reversed(self.plan[: len(self.commands)]):
+        for command in self.plan[len(self.commands) - 1 : len(self.commands)]:
             for move in command.moves:
                 if origin.get(key_of(move.pod)) == origin.get(pod, pod):
                     return self.replacement_nodes().get(move.to, move.to)
@@ -158,7 +168,10 @@ class Trial:
 
 
 class _AsPlanned(Scheduler):
-    """A moved pod waits until the filters let it onto its planned node."""
+    """A moved pod waits until the filters let it onto its planned node, for a minute at most.
+
+    A budget may let pods go in another order than the plan's, in which that node is never legal.
+    """
 
     def __init__(self, trial: Trial) -> None:
         super().__init__(trial.world.stage)
@@ -166,8 +179,11 @@ class _AsPlanned(Scheduler):
 
     def choose(self, wish: Wish, floor: Floor) -> str | No:
         target = self._trial.target(wish.pod.key)
-        if target is None or target not in floor.sites:
+        now = self.stage.clock.now()
+        is_late = now.since_s(wish.pod.metadata.creation_timestamp) > PATIENCE_S
+        if target is None or target not in floor.sites or is_late:
             return super().choose(wish, floor)
         if dict(zip(floor.sites, refusals_of(wish, floor), strict=True))[target]:
+            self.mark_at(WAITING, now.after(POLL_S))
             return No(len(floor.sites), problem=f"{target} does not take it")
         return target

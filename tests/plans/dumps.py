@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
+from tests.plans.referee.objects import key_of
 from collections.abc import Container
 from pathlib import Path
 from random import Random
@@ -100,3 +102,16 @@ def planned(dump: Path, *options: str) -> JSON:
     assert result.exit_code == 0, result.output
     plan: JSON = json.loads(result.stdout)
     return plan
+
+
+def what_ifs(items: list[JSON]) -> list[tuple[str, ...]]:
+    """Options of ``unmoor plan``: a new image, an expiry ahead, a deleted node, no budgets."""
+    pods = Counter(one["spec"].get("nodeName") for one in items if one["kind"] == "Pod")
+    busiest = next(name for name, _ in pods.most_common() if name)
+    budgets = (key_of(one) for one in items if one["kind"] == "PodDisruptionBudget")
+    return [
+        ("--image=ami-new", "--set=settings.featureGates.driftEnabled=true"),
+        ("--set=provisioner/general.spec.ttlSecondsUntilExpired=86400", "--at=+36h"),
+        (f"--delete=node/{busiest}",),
+        tuple(f"--delete=pdb/{key}" for key in budgets),
+    ]

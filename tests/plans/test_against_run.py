@@ -1,0 +1,21 @@
+"""The controller does what the plan says; tests/e2e/test_plans.py has more seeds."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.app.small_dumps import surveyed
+from tests.plans.against_run import Trial
+from tests.plans.dumps import random_dump
+from unmoor.lifecycle.planning.sequence import Scope
+from unmoor.policy.methods import METHODS
+
+
+def test_the_first_command_is_the_planned_one(tmp_path: Path) -> None:
+    met = set()
+    for seed in range(8):
+        trial = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False)
+        found = trial.compare(Scope(steps=1))
+        assert found.run == found.planned, f"seed {seed}"
+        met.add(found.run[0].method)
+    assert met == {row.method for row in METHODS}

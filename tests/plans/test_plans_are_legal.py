@@ -1,0 +1,27 @@
+"""The referee finds nothing in the plans of random dumps, of the sample and of what-ifs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.app.small_dumps import written
+from tests.plans.dumps import SAMPLE, planned, random_dump, what_ifs
+from tests.plans.referee.inputs import catalogue, read
+from tests.plans.referee.review import review
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_random_dump_as_it_is_and_with_a_what_if(tmp_path: Path, seed: int) -> None:
+    items = random_dump(seed)
+    for options in ((), what_ifs(items)[seed // 2]):
+        plan = planned(written(tmp_path, *items), *options)
+        assert plan["commands"]
+        assert review(items, plan, catalogue()) == [], options
+
+
+def test_the_sample() -> None:
+    plan = planned(SAMPLE)
+    assert any(one["moves"] for one in plan["commands"])
+    assert review(read(SAMPLE)["items"], plan, catalogue()) == []
