@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any, NamedTuple
 from collections.abc import Iterable
-from unmoor.model.base import Key
+from dataclasses import dataclass
+from math import inf
+from tempfile import NamedTemporaryFile
+from typing import Any, NamedTuple
+
+import msgspec
 
 from unmoor.app.replay.world import Restored
 from unmoor.app.survey import Survey, from_files
@@ -15,19 +18,18 @@ from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model import kinds
+from unmoor.model.base import Key
 from unmoor.model.disruption import Disruption
 from unmoor.model.instance import price_at
+from unmoor.model.moment import rfc3339
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
-import msgspec
-from math import inf
-from tempfile import NamedTemporaryFile
-from unmoor.model.moment import rfc3339
-from unmoor.sim.apiserver.storage import Entry
 from unmoor.sim import virtual
+from unmoor.sim.actors.filtering import refusals_of
 from unmoor.sim.actors.floor import Floor
-from unmoor.sim.actors.placing import No, refusals_of
+from unmoor.sim.actors.placing import No
 from unmoor.sim.actors.scheduler import WAITING, Scheduler
+from unmoor.sim.apiserver.storage import Entry
 
 WARM_UP_S = 360
 LIMIT_S = 3600
@@ -181,8 +183,9 @@ class _AsPlanned(Scheduler):
         target = self._trial.target(wish.pod.key)
         now = self.stage.clock.now()
         is_late = now.since_s(wish.pod.metadata.creation_timestamp) > PATIENCE_S
-        if target is None or target not in floor.sites or is_late:
-            return super().choose(wish, floor)
+        own = super().choose(wish, floor)
+        if isinstance(own, No) or target is None or target not in floor.sites or is_late:
+            return own
         if dict(zip(floor.sites, refusals_of(wish, floor), strict=True))[target]:
             self.mark_at(WAITING, now.after(POLL_S))
             return No(len(floor.sites), problem=f"{target} does not take it")

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from tests.plans.referee.objects import key_of
 from collections.abc import Container
 from pathlib import Path
 from random import Random
 
 from click.testing import CliRunner
 
+from tests.plans.referee.objects import key_of
 from tests.sim.clusters.worlds import generate
 from unmoor.app.cli import main
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.provisioner import Provisioner
+from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.static_hash import hash_of
 from unmoor.sim.clusters.bodies import as_list
 from unmoor.sim.clusters.mix import Mix, hard
 from unmoor.sim.manifests import settings
-from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 ROOT = Path(__file__).parents[2]
 SAMPLE = ROOT / "examples/sample-cluster.json.gz"
@@ -70,6 +70,8 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
         case 2:
             pools[0]["spec"] |= {"consolidation": {"enabled": False}, "ttlSecondsAfterEmpty": 420}
             items = _scaled_down(items, drawn)
+        case _:
+            pass
     return items if has_pending else _scaled_down(items, {""})
 
 

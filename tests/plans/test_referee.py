@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -40,7 +39,11 @@ def _world() -> JSON:
         "csi": made("CSINode", "stays", {"drivers": [{"name": "ebs"}]}, {}),
     }
     world["pvc"]["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
-    ours = {names.PROVISIONER_NAME: "p", names.INITIALIZED: "true", names.CAPACITY_TYPE: "on-demand"}
+    ours = {
+        names.PROVISIONER_NAME: "p",
+        names.INITIALIZED: "true",
+        names.CAPACITY_TYPE: "on-demand",
+    }
     for name in ("stays", "old"):
         world[name]["metadata"]["labels"] |= ours
     return world
@@ -48,13 +51,12 @@ def _world() -> JSON:
 
 @pytest.fixture(scope="module")
 def sound(tmp_path_factory: pytest.TempPathFactory) -> JSON:
-    world = json.loads(json.dumps(_world()))
+    world = _world()
     plan = planned(written(tmp_path_factory.mktemp("dump"), *world.values()))
     [command] = plan["commands"]
     moves = {one["pod"]: one for one in command["moves"]}
     assert [moves[f"default/{app}-0"]["to"] for app in ("web", "big")] == ["stays", "replacement-0"]
-    parts = {"command": command, "new": command["replacements"][0], "move": moves["default/big-0"]}
-    return {**world, **parts, "plan": plan}
+    return {**world, "plan": plan}
 
 
 def _about(app: str) -> JSON:
@@ -97,6 +99,11 @@ TAMPERED: list[tuple[str, JSON]] = [
     ("", {f"web.spec.affinity.podAffinity.{REQUIRED}": [_about("db")]}),
     ("pod-anti-affinity", {f"web.spec.affinity.podAntiAffinity.{REQUIRED}": [_about("db")]}),
     ("pod-anti-affinity", {f"db.spec.affinity.podAntiAffinity.{REQUIRED}": [_about("web")]}),
+    (
+        "affinity-needs-pending-pods",
+        {f"big.spec.affinity.podAffinity.{REQUIRED}": [_about("db")], "pending": pod("db-1", "")},
+    ),
+    ("", {"stays.spec.unschedulable": True, "web.spec.tolerations": [{"operator": "Exists"}]}),
     ("spread", SKEWED),
     ("spread-needs-pending-pods", SKEWED | {"pending": pod("web-1", "")}),
     ("volume-topology", {"pv.spec.nodeAffinity.required": FAR}),
@@ -140,13 +147,16 @@ TAMPERED: list[tuple[str, JSON]] = [
 
 @pytest.mark.parametrize(("rules", "edits"), TAMPERED, ids=[one or "legal" for one, _ in TAMPERED])
 def test_a_tampered_plan_breaks_exactly_these_rules(sound: JSON, rules: str, edits: JSON) -> None:
-    parts = deepcopy(sound)
+    parts, edits = json.loads(json.dumps((sound, edits)))
+    [command] = parts["plan"]["commands"]
+    [move] = (one for one in command["moves"] if one["pod"] == "default/big-0")
+    parts |= {"command": command, "new": command["replacements"][0], "move": move}
     for path, value in edits.items():
         *steps, last = path.split(".")
         at: Any = parts
         for step in steps:
             at = at[int(step)] if step.isdigit() else at.setdefault(step, {})
-        at[last] = deepcopy(value)
+        at[last] = value
     items = [one for one in parts.values() if "metadata" in one]
     assert {one.rule for one in review(items, parts["plan"], catalogue())} == set(rules.split())
 

@@ -7,11 +7,22 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
-from copy import deepcopy
 from typing import Any
 
 from tests.plans.referee.objects import (
-    CAPACITY_TYPE, HOSTNAME, JSON, POOL_LABELS, REQUIRED, TYPE, ZONE, Node, Pod, amounts, dig, key_of, selects,
+    CAPACITY_TYPE,
+    HOSTNAME,
+    JSON,
+    POOL_LABELS,
+    REQUIRED,
+    TYPE,
+    ZONE,
+    Node,
+    Pod,
+    amounts,
+    dig,
+    key_of,
+    selects,
 )
 
 _KINDS = {"node": "Node", "pod": "Pod", "pdb": "PodDisruptionBudget"}
@@ -64,7 +75,9 @@ class Cluster:
         return Node(name, labels, list(dig(raw, "spec.taints")), room, self._price(labels), raw)
 
     def _price(self, labels: JSON) -> float | None:
-        bought = labels.get(CAPACITY_TYPE, "spot" if _SPOT.items() & labels.items() else "on-demand")
+        bought = labels.get(
+            CAPACITY_TYPE, "spot" if _SPOT.items() & labels.items() else "on-demand"
+        )
         sold = dig(self.types.get(labels.get(TYPE), {}), "offerings")
         prices = {(one["zone"], one["capacityType"]): one.get("price") for one in sold}
         return prices.get((labels.get(ZONE), bought))
@@ -127,7 +140,7 @@ class Cluster:
                 "ownerReferences": [{"kind": "DaemonSet", "controller": True}],
             }
             pod = Pod({"metadata": meta, "spec": dig(owner, "spec.template.spec")})
-            if pod.wants(node) and pod.tolerates(node):
+            if pod.wants(node) and pod.tolerates(node.taints):
                 node.pods[pod.key] = pod
         return node
 
@@ -168,7 +181,8 @@ def _edited(obj: JSON, path: str, text: str) -> JSON:
     if not is_text:
         with suppress(ValueError):
             value = json.loads(text)
-    at: Any = (edited := deepcopy(obj))
+    edited: JSON = json.loads(json.dumps(obj))
+    at: Any = edited
     for step, following in zip(steps, [*steps[1:], last], strict=True):
         empty: Any = [] if following.isdigit() else {}
         at = at[int(step)] if isinstance(at, list) else at.setdefault(step, empty)

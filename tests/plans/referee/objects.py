@@ -133,7 +133,9 @@ class Pod:
                 running += _requested(one)
         peak |= sum(map(_requested, self.spec["containers"]), running)
         limits, own = (amounts(dig(self.spec, f"resources.{k}")) for k in ("limits", "requests"))
-        return Counter({**limits, **peak, **own}) + amounts({**dig(self.spec, "overhead"), "pods": 1})
+        return Counter({**limits, **peak, **own}) + amounts(
+            {**dig(self.spec, "overhead"), "pods": 1}
+        )
 
     @cached_property
     def ports(self) -> list[tuple[int, str, str]]:
@@ -141,7 +143,11 @@ class Pod:
         sidecars = (one for one in dig(self.spec, "initContainers") if one.get("restartPolicy"))
         number = "containerPort" if self.spec.get("hostNetwork") else "hostPort"
         return [
-            (port[number], port.get("protocol", "TCP"), re.sub(r"^[0.]+$", "", port.get("hostIP", "")))
+            (
+                port[number],
+                port.get("protocol", "TCP"),
+                re.sub(r"^[0.]+$", "", port.get("hostIP", "")),
+            )
             for one in (*self.spec["containers"], *sidecars)
             for port in dig(one, "ports")
             if port.get(number)
@@ -152,10 +158,10 @@ class Pod:
         is_selected = dig(self.spec, "nodeSelector").items() <= node.labels.items()
         return is_selected and node.matches(dig(self.spec, f"affinity.nodeAffinity.{REQUIRED}"))
 
-    def tolerates(self, node: Node) -> bool:
+    def tolerates(self, taints: list[JSON]) -> bool:
         return all(
             any(_tolerates(one, taint) for one in dig(self.spec, "tolerations"))
-            for taint in node.taints
+            for taint in taints
             if taint["effect"] != "PreferNoSchedule"
         )
 

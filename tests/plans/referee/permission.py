@@ -21,7 +21,15 @@ DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 MANAGED_BY = "unmoor.dev/managed-by"
 AUTOSCALER = "cluster-autoscaler.kubernetes.io"
 _REASONS = {"expiration": "Expired", "drift": "Drifted", "emptiness": "Empty"}
-_MACROS = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *"}
+_MACROS = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
 class Permission:

@@ -9,6 +9,8 @@ from itertools import product
 from tests.plans.referee.cluster import Cluster, resolved, terms_of
 from tests.plans.referee.objects import JSON, ZONE, Node, Pod, dig
 
+_CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+
 
 def fits(pods: list[Pod], node: Node) -> bool:
     """There is enough of each resource that these ask for, beside those on the node."""
@@ -27,11 +29,12 @@ class Placement:
 
     def broken(self, pod: Pod, node: Node) -> list[str]:
         """The names of the rules that forbid it."""
+        is_cordoned = dig(node.raw, "spec.unschedulable")
         held = {
-            "schedulable": node.is_up and not dig(node.raw, "spec.unschedulable"),
+            "schedulable": node.is_up and (not is_cordoned or pod.tolerates([_CORDON])),
             "resources": fits([pod], node),
             "node-affinity": pod.wants(node),
-            "taints": pod.tolerates(node),
+            "taints": pod.tolerates(node.taints),
             "host-ports": _has_ports(pod, node),
             "pod-affinity": self._has_company(pod, node),
             "pod-anti-affinity": self._is_apart(pod, node),
@@ -41,6 +44,8 @@ class Placement:
         }
         if not held["spread"] and self._is_spread(pod, node, self._cluster.pending):
             held |= {"spread": True, "spread-needs-pending-pods": False}
+        if not held["pod-affinity"] and self._awaits_company(pod):
+            held |= {"pod-affinity": True, "affinity-needs-pending-pods": False}
         return [rule for rule, holds in held.items() if not holds]
 
     def _has_company(self, pod: Pod, node: Node) -> bool:
@@ -56,6 +61,10 @@ class Placement:
         if hosts:
             return all(_is_beside(node, term, hosts) for term in terms)
         return keys <= node.labels.keys() and all(means(term, pod) for term in terms)
+
+    def _awaits_company(self, pod: Pod) -> bool:
+        cluster, terms = self._cluster, terms_of(pod, "podAffinity")
+        return any(all(cluster.means(term, other) for term in terms) for other in cluster.pending)
 
     def _is_apart(self, pod: Pod, node: Node) -> bool:
         cluster, alike = self._cluster, repr((pod.namespace, pod.labels))
@@ -94,14 +103,16 @@ class Placement:
         key = term["topologyKey"]
         by_labels = term.get("nodeAffinityPolicy") != "Ignore"
         by_taints = term.get("nodeTaintsPolicy") == "Honor"
-        asked = [dig(pod.spec, at) for at in ("nodeSelector", "affinity.nodeAffinity", "tolerations")]
+        asked = [
+            dig(pod.spec, at) for at in ("nodeSelector", "affinity.nodeAffinity", "tolerations")
+        ]
         if (alike := repr((key, keys, by_labels, by_taints, asked))) not in self._eligible:
             nodes = {
                 node
                 for node in self._cluster.nodes.values()
                 if keys <= node.labels.keys()
                 and (not by_labels or pod.wants(node))
-                and (not by_taints or pod.tolerates(node))
+                and (not by_taints or pod.tolerates(node.taints))
             }
             self._eligible[alike] = nodes, len({node.labels[key] for node in nodes})
         return self._eligible[alike]

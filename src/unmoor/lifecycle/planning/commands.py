@@ -150,7 +150,8 @@ def _risks(
 ) -> Iterator[tuple[RiskKind, str]]:
     owner = pod.metadata.controller
     if owner is None:
-        yield RiskKind.NAKED_POD, "it has no owner: it is evicted, and nobody makes another"
+        message = "it has no owner: it is evicted, and nobody makes another"
+        yield RiskKind.NAKED_POD, "; ".join((message, *_stalls(world, command, pod)))
     elif pod.key not in command.plan.placements:
         yield RiskKind.NO_PLACE, "no node or machine takes it: its successor stays Pending"
     elif not _has_sibling(world, pod, owner.uid):
@@ -165,6 +166,19 @@ def _risks(
         yield RiskKind.VOLUME_MOVES, f"it starts only when claim {', '.join(claims)} has followed"
     for wish in command.plan.given_up.get(pod.key, ()):
         yield RiskKind.PREFERENCE_GIVEN_UP, f"it gives up {wish}"
+
+
+def _stalls(world: Projection, command: Command, naked: Pod) -> Iterator[str]:
+    """A budget never recovers from the eviction of a pod without a successor."""
+    for budget in drain.budgets_over(world, naked):
+        there = (pod for node in command.nodes for pod in world.pods_on(node.name))
+        lost = (pod for pod in there if pod.is_naked and pod.is_ready and not pod.is_deleting)
+        count = sum(budget in drain.budgets_over(world, pod) for pod in lost)
+        if count > (allowed := budget.status.disruptions_allowed):
+            yield (
+                f"the drain will stall, as budget {'/'.join(budget.key)} lets only {allowed} of "
+                f"{count} such pods go: widen it, or delete them"
+            )
 
 
 def _has_sibling(world: Projection, pod: Pod, owner: str) -> bool:
