@@ -210,4 +210,4 @@ def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
     )
 
     assert len(world.names("Machine")) == 1
-    assert [one.remaining for one in scene.templates] == [{"cpu": (40 - 32 - 4) * 1000}]
+    assert [one.remaining for one in scene.templates] == [{"cpu": 40_000 - 31_900 - 4_000}]
