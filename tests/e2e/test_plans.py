@@ -24,7 +24,7 @@ def _seeds(seeds: range, known: dict[int, str]) -> list[object]:
     return [pytest.param(seed, marks=marks.get(seed, ())) for seed in seeds]
 
 
-@pytest.mark.parametrize("seed", _seeds(range(16), {2: "the controller's last check drops a node"}))
+@pytest.mark.parametrize("seed", [*range(16), 46, 83])  # these two once differed
 def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=True).compare()
     assert found.planned

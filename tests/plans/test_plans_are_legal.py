@@ -21,15 +21,24 @@ def test_a_random_dump_as_it_is_and_with_a_what_if(tmp_path: Path, seed: int) ->
         assert review(items, plan, catalogue()) == [], options
 
 
-@pytest.mark.parametrize(("allowed", "rules"), [(1, ["pod-budget"]), (2, [])])
-def test_a_plan_says_when_naked_pods_exhaust_a_budget(
-    tmp_path: Path, allowed: int, rules: list[str]
+@pytest.mark.parametrize(
+    ("nodes", "allowed", "going"), [("bb", 1, 0), ("bb", 2, 1), ("bc", 1, 1), ("bc", 2, 2)]
+)
+def test_r69_no_more_naked_pods_go_than_their_budget_allows(
+    tmp_path: Path, nodes: str, allowed: int, going: int
 ) -> None:
-    naked = (pod(f"web-{number}", "b", owner="") for number in range(2))
-    items = [kept("a"), node("b"), budget("web", allowed), *naked]
+    naked = (pod(f"web-{number}", on, owner="") for number, on in enumerate(nodes))
+    items = [kept("a"), *map(node, sorted(set(nodes))), budget("web", allowed), *naked]
     plan = planned(written(tmp_path, *items))
-    assert [one.rule for one in review(items, plan, catalogue())] == rules
-    assert ("the drain will stall" in plan["commands"][0]["risks"][0]["message"]) == bool(rules)
+    assert review(items, plan, catalogue()) == []
+    assert sum(len(one["nodes"]) for one in plan["commands"]) == going
+
+
+def test_a_plan_says_when_the_drain_of_a_deleted_node_would_stall(tmp_path: Path) -> None:
+    naked = (pod(f"web-{number}", "b", owner="") for number in range(2))
+    dump = written(tmp_path, kept("a"), node("b"), budget("web", 1), *naked)
+    [command] = planned(dump, "--delete=node/b")["commands"]
+    assert "the drain would stall" in command["risks"][0]["message"]
 
 
 def test_the_sample() -> None:

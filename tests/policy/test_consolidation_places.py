@@ -96,3 +96,11 @@ def test_t036_a_node_that_is_needed_for_pods_of_one_that_goes_stays() -> None:
 def test_t056_a_node_that_a_waiting_pod_needs_is_not_replaced_by_a_smaller_one() -> None:
     assert going(proposed(node("a"), pod("web-1", "a"))) == ["a"]
     assert going(proposed(node("a"), pod("web-1", "a"), waiting("large-1", cpu="30"))) == []
+
+
+def test_a_pod_that_tolerates_everything_is_not_moved_to_a_node_that_is_not_ready() -> None:
+    bold = pod("web-1", "a", spec={"tolerations": [{"operator": "Exists"}]})
+    kept = {"karpenter.sh/do-not-consolidate": "true"}
+    for is_ready, expected in ((True, ["a"]), (False, [])):
+        other = node("b", SMALL, annotations=kept, is_ready=is_ready)
+        assert going(proposed(node("a", SMALL), other, bold)) == expected

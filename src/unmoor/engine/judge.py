@@ -119,7 +119,8 @@ def taint_refusals(
 
 def _closed(tolerations: tuple[Toleration, ...], place: Place) -> Iterable[Refusal]:
     if place.is_going:
-        yield Refusal(Constraint.UNSCHEDULABLE, place.name, "the node is being deleted")
+        words = "the node is being deleted" if place.is_up else "the node is not ready for pods"
+        yield Refusal(Constraint.UNSCHEDULABLE, place.name, words)
     elif place.is_cordoned and not taint.tolerates_all(tolerations, (_CORDON,)):
         yield Refusal(Constraint.UNSCHEDULABLE, place.name, "the node is cordoned")
 

@@ -94,7 +94,7 @@ class Place(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     bound to it, finished ones aside, without those that are to be placed anew. ``reserved``: for
     DaemonSet pods that are still to come, and ``held``: what these will have for themselves alone.
     ``volume_room``: driver to the number of volumes it takes in all. ``capacity``: what counts
-    against the limits of its provisioner. ``is_going``: it is being deleted, and takes nobody.
+    against the limits of its provisioner. ``is_going``: it takes nobody, as when it is deleted.
     """
 
     name: str
@@ -112,6 +112,11 @@ class Place(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_node: bool = True
     provisioner: str = ""
     capacity: Resources = {}
+
+    @property
+    def is_up(self) -> bool:
+        """A pod would start there at once."""
+        return self.is_node and self.is_initialized and self.is_ready
 
     @property
     def is_open(self) -> bool:

@@ -22,7 +22,7 @@ from unmoor.lifecycle.step import Step, join, spoken
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
-from unmoor.policy import brakes, methods, observing
+from unmoor.policy import brakes, methods, observing, stock
 from unmoor.policy.command import Proposal
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -59,7 +59,9 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     told, until = _told(proposal, memory.told)
     asks = on_sale.asked(view, moment) if found.is_simulated else ()
     said: tuple[AnyEffect, ...] = (*asks, *told)
-    if command is not None:
+    # 001:15: an earlier method that waits for the cloud's first answer is not overtaken.
+    is_early = bool(asks) and stock.types_of(view) is None
+    if command is not None and not is_early:
         seen = observed.told(command) if found.is_observed else ()
         said = (commit(view, command, moment), *seen, *said)
     checked = stands.memory.checked if stands.memory is not None else 0

@@ -12,7 +12,7 @@ Must not: know any method.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import TypeAlias
@@ -26,7 +26,7 @@ from unmoor.model.moment import Moment, later, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy import backoff, drain, nomination, ownership, pause, pods, protection
+from unmoor.policy import backoff, drain, nomination, ownership, pause, pods, protection, stalls
 from unmoor.policy.command import Candidate, Found, Judged
 from unmoor.policy.roster import Roster
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -232,7 +232,7 @@ def _blocking_pods(roster: Roster, candidate: Candidate, method: Method) -> Iter
 
 
 def _budgets_of(
-    roster: Roster, candidate: Candidate, blocking: Iterable[Pod], method: Method
+    roster: Roster, candidate: Candidate, blocking: Sequence[Pod], method: Method
 ) -> Iterator[Verdict]:
     """Each budget is told once, however many of its pods are there."""
     node, machine = candidate.node, candidate.machine
@@ -250,9 +250,14 @@ def _budgets_of(
         if is_two:
             yield _blocked(node, machine, method, Reason.TWO_BUDGETS, message)
         else:
-            held = _blocked(node, machine, method, Reason.BUDGET, message)
-            evidence = {**held.evidence, "budget": names_of[0]}
-            yield msgspec.structs.replace(held, evidence=evidence)
+            yield _held(candidate, method, names_of[0], message)
+    for budget in stalls.stalling(blocking, roster.budgets_over):
+        yield _held(candidate, method, "/".join(budget.key), stalls.about(budget))
+
+
+def _held(candidate: Candidate, method: Method, budget: str, message: str) -> Verdict:
+    held = _blocked(candidate.node, candidate.machine, method, Reason.BUDGET, message)
+    return msgspec.structs.replace(held, evidence={**held.evidence, "budget": budget})
 
 
 def _patience(view: View) -> pods.Patience:

@@ -32,6 +32,7 @@ from unmoor.policy import (
     nomination,
     protection,
     second_thoughts,
+    stalls,
 )
 from unmoor.policy.command import (
     NODES_MAX,
@@ -88,7 +89,8 @@ def propose(look: Look) -> Proposal:
         single = _one_by_one(look, every, (*empties, *others))
         if single.command is None:
             return single
-    removal = multi_node.find(look, (*empty, *filled), lambda one: _backed_off(look, one) is None)
+    several = stalls.together((*empty, *filled), look.roster.budgets_over)
+    removal = multi_node.find(look, several, lambda one: _backed_off(look, one) is None)
     if removal is not None:
         return _proposed(found, removal, _words(removal))
     return _one_by_one(look, every, (*empties, *others))

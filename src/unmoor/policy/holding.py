@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import ref_of
 from unmoor.model.wording import counted
-from unmoor.policy import methods, rolling
+from unmoor.policy import methods, moving, rolling
 from unmoor.policy.command import Candidate, refused
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Outcome
@@ -40,6 +40,10 @@ def why_not(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> Verd
     words = _misfit(command, outcome)
     if words and row is not None and row.is_roll:
         words = _misfit(command, rolling.steered(look, row.method, row.wants, going, outcome))
+    if words and command.phase not in _NOT_BEGUN:
+        # With the replacement among the nodes, a greedy packing may miss the one that was found.
+        recorded = look.simulation.with_promised(moving.recorded(look.view, command)).without(going)
+        words = "" if recorded.is_possible and not recorded.machines else words
     if words:
         return _withdrawn(command, words)
     if row is None:

@@ -17,7 +17,7 @@ import msgspec
 from unmoor.engine.scene import Scene, machine_of_site
 from unmoor.model.base import Key
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, PODS
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
@@ -82,6 +82,17 @@ def promised(view: View, scene: Scene, moving: Iterable[Moving]) -> dict[Key, st
         site = _node_of(view, one.machine, nodes) or sites.get(one.machine)
         if site is not None:
             found[one.pod.key] = site
+    return found
+
+
+def recorded(view: View, command: Disruption) -> dict[Key, str]:
+    """Return the node that a command has written down for each pod, where there is one by now."""
+    nodes, found = {name for _, name in view.all(NODES)}, {}
+    for place, pods in command.spec.moves.items():
+        name = place.partition("/")[2]
+        node = _node_of(view, name, nodes) if place.startswith(PLACE) else name
+        for namespace, _, pod in (one.partition("/") for one in pods if node in nodes):
+            found[namespace, pod] = node
     return found
 
 

@@ -139,6 +139,11 @@ class Simulation:
         what_if = _following(None, msgspec.structs.replace(scene, places=places), self._what_if)
         return Simulation(what_if, self.types, self._gone)
 
+    def with_promised(self, places: Mapping[Key, str]) -> Simulation:
+        """Return the same, where these pods try these nodes first. It is built anew: ask seldom."""
+        scene = msgspec.structs.replace(self.scene, promised=places)
+        return Simulation(_following(None, scene, self._what_if), self.types, self._gone)
+
     def without(self, nodes: Collection[str]) -> Outcome:
         """Return what would become of the pods of these nodes if they were gone."""
         if not self._gone:
@@ -314,16 +319,11 @@ def _with_guests(scene: Scene, pods: Iterable[Pod], where: Mapping[Key, str]) ->
 
 
 def _only_what_is_up(scene: Scene) -> Scene:
-    """Spec 9.1: nobody is moved to where it could not run at once."""
+    """Spec 9.1: nobody is moved to where it could not run at once, whatever it tolerates."""
     places = tuple(
-        one if _is_up(one) else msgspec.structs.replace(one, is_cordoned=True)
-        for one in scene.places
+        one if one.is_up else msgspec.structs.replace(one, is_going=True) for one in scene.places
     )
     return msgspec.structs.replace(scene, places=places, started=(), promised={})
-
-
-def _is_up(place: Place) -> bool:
-    return place.is_cordoned or (place.is_node and place.is_initialized and place.is_ready)
 
 
 def _besides(plan: Plan, base: Plan, elsewhere: Collection[Key]) -> tuple[NewMachine, ...]:

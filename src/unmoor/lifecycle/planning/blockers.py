@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from unmoor.model.base import Object
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Consolidation, Provisioner
 from unmoor.model.settings import SETTINGS
-from unmoor.policy import drain, observing, pause, pods, protection
+from unmoor.policy import drain, observing, pause, pods, protection, stalls
 from unmoor.policy.command import Candidate
 from unmoor.policy.verdict import Reason, Verdict
 
@@ -130,11 +131,12 @@ def _gathered(
 
 
 def _of_pods(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:
+    stalling = stalls.stalling(candidate.pods, partial(drain.budgets_over, world))
     for pod in candidate.pods:
         for number, budget in enumerate(drain.budgets_over(world, pod)):
             if number:
                 why = (Reason.TWO_BUDGETS, "let no other budget select the same pods")
-            elif drain.is_exhausted(budget, pod):
+            elif drain.is_exhausted(budget, pod) or budget in stalling:
                 why = (
                     Reason.BUDGET,
                     "let it allow one eviction: loosen it, or add a ready replica",

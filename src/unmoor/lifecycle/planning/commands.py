@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from math import ceil
 
 from msgspec.structs import replace
@@ -19,9 +20,10 @@ from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
-from unmoor.policy import allowance, disruption_cost, drain, methods, pods
+from unmoor.policy import allowance, disruption_cost, drain, methods, pods, stalls
 from unmoor.policy.command import Candidate, Command
 from unmoor.policy.look import Look
+from unmoor.policy.verdict import Method
 
 LAUNCH_S = 60
 """Assumed from the order of a machine until its node is initialized."""
@@ -169,16 +171,12 @@ def _risks(
 
 
 def _stalls(world: Projection, command: Command, naked: Pod) -> Iterator[str]:
-    """A budget never recovers from the eviction of a pod without a successor."""
-    for budget in drain.budgets_over(world, naked):
+    """No method begins such a drain (R69); a person may."""
+    over = partial(drain.budgets_over, world)
+    if command.method is Method.TERMINATION:
         there = (pod for node in command.nodes for pod in world.pods_on(node.name))
-        lost = (pod for pod in there if pod.is_naked and pod.is_ready and not pod.is_deleting)
-        count = sum(budget in drain.budgets_over(world, pod) for pod in lost)
-        if count > (allowed := budget.status.disruptions_allowed):
-            yield (
-                f"the drain will stall, as budget {'/'.join(budget.key)} lets only {allowed} of "
-                f"{count} such pods go: widen it, or delete them"
-            )
+        stalling = stalls.stalling([pod for pod in there if not pod.is_of_its_node], over)
+        yield from (stalls.about(one) for one in stalling if one in over(naked))
 
 
 def _has_sibling(world: Projection, pod: Pod, owner: str) -> bool:
