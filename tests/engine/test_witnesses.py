@@ -94,3 +94,12 @@ def test_recalled_answers_are_those_of_a_new_engine() -> None:
             asked.follow(on)
 
     assert recalled >= 20
+
+
+def test_pods_that_are_gone_are_forgotten_while_nodes_keep_changing() -> None:
+    asked = WhatIf(scene(), everybody)
+    for number in range(20):
+        asked.follow(scene(place(f"node-{number}", "", pod(f"pod-{number}"))))
+        asked.without([f"node-{number}"])
+
+    assert 0 < asked.tenants.count <= 3

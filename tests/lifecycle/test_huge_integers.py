@@ -23,13 +23,14 @@ from unmoor.engine.bulk.whatif import WhatIf
 from unmoor.engine.scenery import scene_of
 from unmoor.model import names
 from unmoor.model.base import Object
-from unmoor.model.disruption import DisruptionSpec, DisruptionStatus, MovedOwner
+from unmoor.model.disruption import Actual, DisruptionSpec, DisruptionStatus, MovedOwner, Priced
 from unmoor.model.kinds import KIND_OF, KINDS, PODS
 
 HUGE = (2**31, 2**63, 10**400, -(2**63) - 1)
 Path = tuple[str | int, ...]
 QUANTITY = "any resource"
 MOVED = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
+ACTUAL = Actual(nodes=(Priced(name="a"),), replacements=(Priced(name="b"),))
 
 
 def integers(kind: inspect.Type, at: Path = (), seen: tuple[type, ...] = ()) -> Iterator[Path]:
@@ -92,7 +93,7 @@ def objects() -> list[Object]:
         msgspec.structs.replace(
             builders.disruption(nodes=("a",)),
             spec=DisruptionSpec(method="emptiness", moved=(MOVED,)),
-            status=DisruptionStatus(moved=(MOVED,)),
+            status=DisruptionStatus(moved=(MOVED,), actual=ACTUAL),
         ),
         builders.daemon_pod(on="a"),
         provisioner(limits={"resources": {"cpu": "100"}}, ttlSecondsAfterEmpty=30),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from typing import Any
 
 import pytest
@@ -11,7 +13,7 @@ from tests.policy.underused import LARGE, MEDIUM, SMALL, consolidated, going, lo
 from unmoor.model.settings import Settings
 from unmoor.policy import consolidation
 from unmoor.policy.look import Look
-from unmoor.policy.simulation import Simulator
+from unmoor.policy.simulation import CHANGES_BEHIND_MAX, Simulator
 
 BARGAIN = instance_type("bargain", cpu=8, memory_gib=32, pods=100, price=0.3)
 TOGETHER = (node("a", MEDIUM), node("b", MEDIUM), pod("x-1", "a", "3"), pod("y-1", "b", "3"))
@@ -59,3 +61,15 @@ def test_a_search_in_vain_begins_a_rest() -> None:
 
     assert going(consolidation.propose(asked)) == []
     assert asked.is_search_resting
+
+
+def test_a_view_that_is_far_behind_is_let_go() -> None:
+    simulator, first, later = Simulator(), look(*TOGETHER), look(*TOGETHER).view
+    consolidation.propose(Look(first.view, first.moment, simulator))
+    held = weakref.ref(first.view)
+    del first
+    for changes, is_held in ((CHANGES_BEHIND_MAX, True), (1, False)):
+        later.version += changes
+        simulator.forget_old_views(later)
+        gc.collect()
+        assert (held() is not None) == is_held

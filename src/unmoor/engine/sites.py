@@ -51,6 +51,11 @@ class Tenants:
         self.requests = Requests()
         self._known: dict[int, Tenant] = {}
 
+    @property
+    def count(self) -> int:
+        """How many pods it keeps."""
+        return len(self._known)
+
     def of(self, pod: Pod) -> Tenant:
         """Return what is known of a pod on its node.
 

@@ -34,6 +34,8 @@ TOLD_MAX = 100
 def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Take one step of the loop; ``key`` is the same always."""
     del key
+    if memory is not None:
+        memory.simulator.forget_old_views(view)
     commands = [one for one in view.sorted(DISRUPTIONS) if one.is_running]
     facts = (*gauges.paused(view, moment), *gauges.running(commands))
     tidied = join(ledger.tidy(view, moment), Step(facts=facts))

@@ -36,6 +36,8 @@ from unmoor.policy.search_rest import Rest
 if TYPE_CHECKING:
     from unmoor.engine.bulk.whatif import WhatIf
 
+CHANGES_BEHIND_MAX = 200_000
+"""After so many changes, what was found out for a view is not worth the memory that it holds."""
 REFUSALS_SAID_MAX = 5
 """So many pods that find no place are named (spec 3.4)."""
 
@@ -232,6 +234,14 @@ class Simulator:
         if self._since is None:
             self._since = moment.mono
         return self._since
+
+    def forget_old_views(self, view: View) -> None:
+        """Let go of views far behind this one: a frozen view keeps all that was replaced since."""
+        oldest = view.version - CHANGES_BEHIND_MAX
+        if self._roster is not None and self._roster.view.version < oldest:
+            self._roster = None
+        if self._last is not None and self._last.what_if.scene.view.version < oldest:
+            self._scenery, self._first, self._last = Scenery(), None, None
 
     def roster(self, view: View, moment: Moment) -> Roster:
         """Return what is to be known of each node in this view."""

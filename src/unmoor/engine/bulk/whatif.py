@@ -69,7 +69,6 @@ class WhatIf:
         self.tenants = tenants or Tenants()
         self._answers_max = answers_max
         self._compiled: _Compiled | None = None
-        self._explaining: tuple[list[Pod], Explainer] | None = None
         self.simulated = 0
         """How many answers of ``without`` took a simulation."""
         self._look(scene)
@@ -81,10 +80,13 @@ class WhatIf:
         self._spread: dict[frozenset[str], Plan] = {}
         self._stuck: dict[str, Stuck | None] = {}
         self._owned: Owned | None = None
+        self._explaining: tuple[list[Pod], Explainer] | None = None  # it holds an old view
 
     def _look(self, scene: Scene) -> None:
         """Know what there is in a scene of which nothing is known yet."""
         self._show(scene)
+        if self.tenants.count > 2 * sum(len(one.pods) for one in scene.places):
+            self.tenants = Tenants()  # most of whom it keeps are gone
         self._departed: list[Pod] = []
         self._guests: dict[int, Pod] = {}
         # A machine that is coming up may have the name of a node that is another's.
