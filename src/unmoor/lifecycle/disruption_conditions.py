@@ -13,7 +13,7 @@ Must not: make a node go; that is the methods' question.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -21,7 +21,7 @@ from unmoor.lifecycle import conditions
 from unmoor.lifecycle.effects import Fact, Observe, Patch, describe, patch_as_seen
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
-from unmoor.model.base import Condition, Object
+from unmoor.model.base import Condition, annotated
 from unmoor.model.machine import (
     MACHINE_DRIFTED,
     MACHINE_EMPTY,
@@ -36,8 +36,6 @@ from unmoor.model.snapshot import View
 from unmoor.model.static_hash import hash_of
 from unmoor.policy import drifted, lifetime, made_from, nomination, observing, pods
 from unmoor.policy.ownership import is_our_machine, is_ours
-
-T = TypeVar("T", bound=Object)
 
 MARKS = {MACHINE_EXPIRED: names.MARK_EXPIRED, MACHINE_DRIFTED: names.MARK_DRIFTED}
 """What the node's annotation says of each, in the order of the methods."""
@@ -158,13 +156,7 @@ def as_stamped(
 ) -> tuple[Machine, Provisioner]:
     """Return both as they would be, had we written on them what we compare by."""
     own = {names.PROVISIONER_HASH: hash_of(provisioner)}
-    return _annotated(machine, stamps), _annotated(provisioner, own)
-
-
-def _annotated(of: T, annotations: dict[str, str]) -> T:
-    together = of.metadata.annotations | annotations
-    metadata = msgspec.structs.replace(of.metadata, annotations=together)
-    return msgspec.structs.replace(of, metadata=metadata)
+    return annotated(machine, stamps), annotated(provisioner, own)
 
 
 def _mirrored(view: View, machine: Machine, parts: Sequence[Part]) -> tuple[Patch, ...]:

@@ -12,10 +12,12 @@ Must not: know any particular kind.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, TypeAlias, TypeVar, dataclass_transform
 
 import msgspec
+from msgspec.structs import replace
 
 JSON: TypeAlias = dict[str, Any]
 """One API object as the server speaks it. Only adapters and the simulator touch these."""
@@ -144,6 +146,19 @@ class Object(Struct):
     def is_deleting(self) -> bool:
         """True from the moment the server has accepted a deletion."""
         return self.metadata.deletion_timestamp is not None
+
+
+T = TypeVar("T", bound=Object)
+
+
+def with_meta(obj: T, **fields: Any) -> T:
+    """Return a copy with other metadata fields."""
+    return replace(obj, metadata=replace(obj.metadata, **fields))
+
+
+def annotated(obj: T, annotations: Mapping[str, str]) -> T:
+    """Return a copy with more annotations."""
+    return with_meta(obj, annotations={**obj.metadata.annotations, **annotations})
 
 
 Key: TypeAlias = tuple[str, str]

@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from unmoor.app.survey.inventory import T, uid_for, with_meta
+from unmoor.app.survey.inventory import uid_for
 from unmoor.lifecycle import disruption_conditions
 from unmoor.model import kinds, names
-from unmoor.model.base import Condition, Object, ObjectMeta, OwnerReference
+from unmoor.model.base import Condition, Object, ObjectMeta, OwnerReference, annotated, with_meta
 from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine, MachineStatus
 from unmoor.model.moment import Moment, later
 from unmoor.model.node import Node
@@ -33,11 +33,6 @@ DISRUPTION_TAINTS = {
 def put(store: Store, obj: Object) -> None:
     """Store an object in place of its namesake, whatever their versions."""
     store.put(kinds.KINDS[kinds.KIND_OF[type(obj)]], with_meta(obj, resource_version=""))
-
-
-def annotated(obj: T, annotations: Mapping[str, str]) -> T:
-    """Return a copy with more annotations."""
-    return with_meta(obj, annotations={**obj.metadata.annotations, **annotations})
 
 
 def with_node_labels(provisioner: Provisioner, labels: Mapping[str, str]) -> Provisioner:

@@ -13,13 +13,12 @@ from datetime import datetime
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
-from msgspec.structs import replace
 
 from unmoor.app.survey import v1
 from unmoor.app.survey.result import LeftOut
 from unmoor.kube.codec import Codec
 from unmoor.model import kinds, names, settings
-from unmoor.model.base import Key, Object, Ref
+from unmoor.model.base import Key, Object, Ref, with_meta
 from unmoor.model.kinds import Resource
 from unmoor.model.validation import cut
 from unmoor.runtime.ports import Broken
@@ -72,11 +71,6 @@ def resource_of(said: TypeMeta) -> Resource[Any] | None:
 def uid_for(kind: str, *key: str) -> str:
     """Return a stable uid for an object that has none."""
     return str(uuid.uuid5(uuid.NAMESPACE_OID, "/".join((kind, *key))))
-
-
-def with_meta(obj: T, **fields: Any) -> T:
-    """Return a copy with other metadata fields."""
-    return replace(obj, metadata=replace(obj.metadata, **fields))
 
 
 class Inventory:

@@ -15,11 +15,11 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.survey import v1
-from unmoor.app.survey.adoption import adopt, adopt_node, annotated, put, with_node_labels
-from unmoor.app.survey.inventory import Inventory, with_meta
+from unmoor.app.survey.adoption import adopt, adopt_node, put, with_node_labels
+from unmoor.app.survey.inventory import Inventory
 from unmoor.engine.places import capacity_of
 from unmoor.model import duration, kinds, names, requirement, resources
-from unmoor.model.base import Object
+from unmoor.model.base import Object, annotated, with_meta
 from unmoor.model.instance import InstanceType
 from unmoor.model.machine import READY, Machine, MachineSpec, MachineStatus, TemplateRef
 from unmoor.model.moment import rfc3339

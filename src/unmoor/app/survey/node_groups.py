@@ -12,9 +12,9 @@ import re
 from collections.abc import Sequence
 
 from unmoor.app.survey import adoption
-from unmoor.app.survey.inventory import uid_for, with_meta
+from unmoor.app.survey.inventory import uid_for
 from unmoor.model import kinds, names
-from unmoor.model.base import ObjectMeta
+from unmoor.model.base import ObjectMeta, with_meta
 from unmoor.model.machine import TemplateRef
 from unmoor.model.node import Node
 from unmoor.model.provisioner import Consolidation, Provisioner, ProvisionerSpec

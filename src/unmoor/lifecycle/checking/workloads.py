@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from unmoor.engine import daemons, judge
 from unmoor.engine.wish import required_apart
 from unmoor.lifecycle.checking.finding import Cluster, Finding
 from unmoor.model import names, resources
+from unmoor.model.base import with_meta
 from unmoor.model.kinds import DAEMON_SETS, NODES
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -53,7 +52,7 @@ def long_grace(cluster: Cluster) -> Iterator[Finding]:
 
 def _deadlines(cluster: Cluster, node: Node) -> Iterator[tuple[float, str, str]]:
     since = node.metadata.deletion_timestamp or cluster.moment.wall
-    deleted = replace(node, metadata=replace(node.metadata, deletion_timestamp=since))
+    deleted = with_meta(node, deletion_timestamp=since)
     default_s = cluster.view.settings.drain_deadline_s
     if (length_s := drain.deadline_of(deleted, default_s).length_s) is not None:
         source = "unmoor.drainDeadline" if length_s == default_s else names.DRAIN_DEADLINE

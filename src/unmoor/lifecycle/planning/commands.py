@@ -10,14 +10,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from math import ceil
 
-from msgspec.structs import replace
-
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.volumes import claims_of
 from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.document import BudgetUse, Move, Risk, RiskKind
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources
+from unmoor.model.base import with_meta
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy import allowance, disruption_cost, drain, methods, pods, stalls
@@ -142,7 +141,7 @@ def _duration_s(
 
 def _grace_s(world: Projection, node: Node, pod: Pod) -> float:
     """The pod's grace, or what the deadline of a drain that begins now leaves of it."""
-    deleted = replace(node, metadata=replace(node.metadata, deletion_timestamp=world.moment.wall))
+    deleted = with_meta(node, deletion_timestamp=world.moment.wall)
     deadline_s = drain.deadline_of(deleted, world.settings.drain_deadline_s).length_s
     return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -21,7 +21,7 @@ from unmoor.engine.pricing import cheapest_of, is_special
 from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
 from unmoor.lifecycle.replacements import replaced_types
 from unmoor.model import kinds, names, resources
-from unmoor.model.base import Object
+from unmoor.model.base import Object, with_meta
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.model.instance import price_at
 from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine, MachineStatus
@@ -35,7 +35,6 @@ from unmoor.policy import drain, made_from, stock
 from unmoor.policy.command import Command
 from unmoor.policy.ownership import is_our_machine
 
-T = TypeVar("T", bound=Object)
 BY_TIME = (disruption_conditions.expiration, disruption_conditions.emptiness)
 """The conditions that change as time passes and pods move."""
 
@@ -70,7 +69,7 @@ class Projection(View):
     def annotate(self, obj: Object, annotations: Mapping[str, str | None]) -> None:
         """Set annotations of an object; None removes one."""
         merged = {**obj.metadata.annotations, **annotations}
-        self.put(_with(obj, annotations={k: v for k, v in merged.items() if v is not None}))
+        self.put(with_meta(obj, annotations={k: v for k, v in merged.items() if v is not None}))
 
     def price_of(self, node: Node) -> float | None:
         """Return USD per hour, None when unknown; a zero is no price (R34)."""
@@ -105,7 +104,7 @@ class Projection(View):
     def carry_out(self, command: Command, duration_s: float) -> dict[str, Node]:
         """Do what a command says. Return its replacements' nodes, by their names in its plan."""
         written = msgspec.convert(commitment.commit(self, command, self.moment).body, Disruption)
-        written = _with(written, uid=written.name, creation_timestamp=self.moment.wall)
+        written = with_meta(written, uid=written.name, creation_timestamp=self.moment.wall)
         purpose = new_machine.Purpose(replaced=replaced_types(self, written))
         come = {one.name: self._launch(one, purpose) for one in command.replacements}
         for one in command.nodes:
@@ -135,7 +134,7 @@ class Projection(View):
         going = {node.uid for one in running for node in one.nodes}
         for node in self.sorted(kinds.NODES):
             if not node.is_deleting and (node.disruption or node.uid in going):
-                self.put(_with(node, deletion_timestamp=self.moment.wall))
+                self.put(with_meta(node, deletion_timestamp=self.moment.wall))
         for one in running:
             self._succeed(one)
 
@@ -153,7 +152,7 @@ class Projection(View):
         """Its successor keeps its name, so that a reader can follow it."""
         now = self.moment.wall
         spec, status = replace(pod.spec, node_name=node), replace(pod.status, start_time=now)
-        self.put(_with(replace(pod, spec=spec, status=status), creation_timestamp=now))
+        self.put(with_meta(replace(pod, spec=spec, status=status), creation_timestamp=now))
 
     def _lose(self, pod: Pod) -> None:
         """A pod without a successor is missing from its budgets for good."""
@@ -182,7 +181,7 @@ class Projection(View):
             names.REGISTERED: names.TRUE,
             names.INITIALIZED: names.TRUE,
         }
-        machine = _with(machine, uid=name, labels=labels, creation_timestamp=self.moment.wall)
+        machine = with_meta(machine, uid=name, labels=labels, creation_timestamp=self.moment.wall)
         provider_id = f"{self.identity.scheme}:///{name}"
         room: dict[str, Any] = {
             "capacity": resources.render(choice.type.capacity),
@@ -202,7 +201,3 @@ class Projection(View):
     def _next_name(self) -> str:
         numbered = (f"replacement-{number}" for number in count(len(self.launched)))
         return next(one for one in numbered if not (one in self.launched or one in self._names))
-
-
-def _with(obj: T, **metadata: Any) -> T:
-    return replace(obj, metadata=replace(obj.metadata, **metadata))
