@@ -74,9 +74,7 @@ def test_long_node_names_leave_room_for_the_bars() -> None:
 
 
 def test_no_saving_is_presented_as_safe_when_input_is_missing() -> None:
-    plan = halving(20)
-    commands = tuple(replace(one, reason="fits, saves 0.2 USD/h") for one in plan.commands)
-    plan = replace(plan, commands=commands, is_safe=False)
+    plan = replace(halving(20), is_safe=False)
 
     for said in (words(plan), page.render(plan)):
         assert "NOT SAFE TO ACT ON" in said

@@ -38,6 +38,7 @@ def test_commands_follow_each_other_until_nothing_pays() -> None:
     assert (empty.nodes, empty.saving_per_hour, empty.is_estimate) == (("b",), 0.2, False)
     assert (replaced.saving_per_hour, replaced.saving_per_month) == (1.5, 1095.0)
     assert replaced.is_estimate
+    assert "USD" not in replaced.reason  # only the saving's own row says whether it is safe
     assert replaced.start_seconds == empty.duration_seconds
     assert replaced.moves == (Move("shop/web-1", "replacement-0", "a"),)
     assert replaced.replacements[0].instance_types == ("small", "medium")

@@ -12,6 +12,7 @@ from math import floor, log10
 DIGITS_LEAST = 4
 """So many significant digits are told, and as many decimals: what is small is not told as free."""
 UNKNOWN = "unknown"
+HOURS_PER_MONTH = 730
 
 
 def usd(amount: float) -> str:

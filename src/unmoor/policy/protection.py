@@ -32,7 +32,6 @@ from unmoor.policy.command import Candidate, refused
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 POD_ANNOTATIONS = (names.DO_NOT_EVICT, names.DO_NOT_DISRUPT, names.SAFE_TO_EVICT)
-NODE_ANNOTATIONS = (names.DO_NOT_DISRUPT, names.SCALE_DOWN_DISABLED)
 
 
 class Protected(msgspec.Struct, frozen=True):

@@ -15,7 +15,8 @@ from importlib.resources import files
 from string import Template
 
 from unmoor.app.plan_view import sentences
-from unmoor.lifecycle.planning.document import HOURS_PER_MONTH, Command, Node, Plan
+from unmoor.lifecycle.planning.document import Command, Node, Plan
+from unmoor.model.money import HOURS_PER_MONTH
 
 DETAILS_MAX = 50
 """Entries in each list of a command. Every move is also shown with its node."""

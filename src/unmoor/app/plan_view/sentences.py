@@ -8,12 +8,12 @@ Must not: lay anything out.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from datetime import UTC
 
 from unmoor.lifecycle.planning import document
-from unmoor.lifecycle.planning.document import HOURS_PER_MONTH, Command, Plan
+from unmoor.lifecycle.planning.document import Command, Plan
+from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.wording import counted, named
 from unmoor.policy.methods import METHODS
 from unmoor.policy.verdict import Reason
@@ -32,8 +32,6 @@ ROLLS = {row.method: f"{row.method.capitalize()} roll" for row in METHODS if row
 ROUTINE = {Reason.NOT_CONFIGURED, Reason.NOT_EMPTY, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED}
 """Reasons that only say that a method has nothing to do with a node."""
 BOUNDS = {"linear-program": "a linear program", "resources": "the plain resource bound"}
-SAVES = re.compile(r", saves \S+ USD/h")
-"""The saving in a command's reason; it has a row of its own, which says how sure it is."""
 CENTS_BELOW_USD = 10
 
 
@@ -176,7 +174,7 @@ def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
     cost = f"{counted(len(command.moves), 'pod')}, disruption cost {command.disruption_cost:,.1f}"
     rows = [
         ("nodes", some(command.nodes, limit and limit * 4)),
-        ("why", SAVES.sub("", command.reason)),
+        ("why", command.reason),
         ("price", saving(plan, command.saving_per_hour)),
         ("time", f"starts {start(command)}, takes {roughly(command.duration_seconds)}"),
         ("disrupts", cost),

@@ -18,7 +18,8 @@ from rich.table import Column, Table
 from rich.text import Text
 
 from unmoor.app.plan_view import bars, sentences
-from unmoor.lifecycle.planning.document import HOURS_PER_MONTH, Node, Plan
+from unmoor.lifecycle.planning.document import Node, Plan
+from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.wording import NAMED_MAX, counted
 
 T = TypeVar("T")

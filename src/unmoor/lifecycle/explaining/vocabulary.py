@@ -10,10 +10,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from unmoor.lifecycle.planning.document import HOURS_PER_MONTH
 from unmoor.model import names
 from unmoor.model.kinds import PROVISIONERS
-from unmoor.model.money import usd_per_h
+from unmoor.model.money import HOURS_PER_MONTH, usd_per_h
 from unmoor.model.snapshot import View
 
 T = TypeVar("T")

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.planning.commands import per_hour, per_month, total
+from unmoor.lifecycle.planning.commands import per_hour, per_month
 from unmoor.lifecycle.planning.document import Blocker
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Sequence
@@ -26,6 +26,7 @@ from unmoor.model.provisioner import Consolidation, Provisioner
 from unmoor.model.settings import SETTINGS
 from unmoor.policy import drain, observing, pause, pods, protection, stalls
 from unmoor.policy.command import Candidate
+from unmoor.policy.costs import total
 from unmoor.policy.verdict import Reason, Verdict
 
 NODE_LOOKS = 4_000

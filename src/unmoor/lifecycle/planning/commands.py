@@ -17,10 +17,12 @@ from unmoor.lifecycle.planning.document import BudgetUse, Move, Risk, RiskKind
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources
 from unmoor.model.base import with_meta
+from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy import allowance, disruption_cost, drain, methods, pods, stalls
 from unmoor.policy.command import Candidate, Command
+from unmoor.policy.costs import total
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method
 
@@ -39,13 +41,7 @@ def per_hour(usd: float | None) -> float | None:
 
 def per_month(usd_per_h: float | None) -> float | None:
     """Return what an hourly amount comes to in a month, to the cent."""
-    return None if usd_per_h is None else round(usd_per_h * document.HOURS_PER_MONTH, 2) + 0.0
-
-
-def total(amounts: Iterable[float | None]) -> float | None:
-    """Return the sum, None when one of them is unknown."""
-    listed = list(amounts)
-    return None if None in listed else sum(filter(None, listed))
+    return None if usd_per_h is None else round(usd_per_h * HOURS_PER_MONTH, 2) + 0.0
 
 
 def carried_out(

@@ -19,7 +19,6 @@ from unmoor.model.disruption import DisruptedNode
 from unmoor.model.requirement import NodeSelectorRequirement
 
 API_VERSION = "unmoor.dev/v1alpha1"
-HOURS_PER_MONTH = 730
 
 
 @dataclass_transform(frozen_default=True)
