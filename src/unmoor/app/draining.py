@@ -200,7 +200,7 @@ class Draining:
             self._note_verdict(verdict)
 
     def _note_caveats(self) -> None:
-        patience = standing.Patience(self._store.settings.cadence.stuck_terminating_s)
+        patience = standing.patience_of(self._store)
         on_node = self._store.pods_on(self.node)
         self._caveats = caveats.by_caveat(on_node, self._ports.clock.now(), patience)
         if self._caveats:
@@ -225,7 +225,7 @@ class Draining:
         }
         known = record.step.memory
         seen = known.terminating if isinstance(known, Memory) else {}
-        patience = standing.Patience(self._store.settings.cadence.stuck_terminating_s, seen)
+        patience = standing.patience_of(self._store, seen)
         on_node = self._store.pods_on(self.node)
         states = dict.fromkeys(held, "held")
         for pod in standing.waited_for(on_node, record.moment, patience):

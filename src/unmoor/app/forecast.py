@@ -114,7 +114,7 @@ async def _all(api: Api, resource: Resource[T], query: Query) -> tuple[list[T], 
 
 async def _forecast(api: Api, view: View, pod: Pod, moment: Moment) -> Forecast:
     name = f"{pod.namespace}/{pod.name}"
-    place = pods.standing_of(pod, moment, _patience(view))
+    place = pods.standing_of(pod, moment, pods.patience_of(view))
     if not place.is_evicted:
         return Forecast(pod=name, what="awaited" if place.is_waited_for else "stays", why=place.why)
     budgets = drain.budgets_over(view, pod)
@@ -130,10 +130,6 @@ async def _forecast(api: Api, view: View, pod: Pod, moment: Moment) -> Forecast:
 
 def _known(pod: Pod) -> list[str]:
     return [caveats.ABOUT_ONE[caveat] for caveat in caveats.caveats_of(pod)]
-
-
-def _patience(view: View) -> pods.Patience:
-    return pods.Patience(view.settings.cadence.stuck_terminating_s)
 
 
 async def _refusal(api: Api, pod: Pod) -> ApiError | None:
@@ -165,7 +161,7 @@ def _shared_budgets(view: View, on_node: Iterable[Pod], moment: Moment) -> tuple
     under: dict[tuple[str, str], int] = {}
     allowed: dict[tuple[str, str], int] = {}
     for pod in on_node:
-        if not pods.standing_of(pod, moment, _patience(view)).is_evicted:
+        if not pods.standing_of(pod, moment, pods.patience_of(view)).is_evicted:
             continue
         for budget in drain.budgets_over(view, pod):
             under[budget.key] = under.get(budget.key, 0) + 1

@@ -81,7 +81,7 @@ def termination(view: View, machine: Machine, node: Node, moment: Moment) -> lis
     """T152."""
     if not machine.is_deleting:
         return []
-    patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+    patience = pods.patience_of(view)
     for pod in pods.waited_for(view.pods_on(node.name), moment, patience):
         held = tuple(one for one in budgets_over(view, pod) if is_exhausted(one, pod))
         if held:

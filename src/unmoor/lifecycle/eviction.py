@@ -117,7 +117,7 @@ def observe(
         for pod in view.pods_on(node.name)
         if pod.is_deleting
     }
-    patience = standing.Patience(view.settings.cadence.stuck_terminating_s, terminating)
+    patience = standing.patience_of(view, terminating)
     live = standing.waited_for(view.pods_on(node.name), moment, patience)
     rounds = _begin_rounds(live, memory.rounds)
     tries: dict[str, Try] = {}

@@ -109,7 +109,7 @@ def _release(machine: Machine, why: str) -> Patch:
 
 def _whom_it_serves(view: View, machine: Machine, moment: Moment) -> str:
     """Who would miss it, "" when nobody would."""
-    patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+    patience = pods.patience_of(view)
     coming = nomination.expected_on(view, machine, moment)
     for node in view.nodes_of(machine.provider_id):
         if names.DO_NOT_DISRUPT in node.metadata.annotations:

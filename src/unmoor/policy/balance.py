@@ -74,7 +74,7 @@ def _totals(look: Look, simulation: Simulation) -> Mapping[str, Weight]:
     """Of all nodes of ours, whether they may go or not."""
     if look.totals is None:
         view, found = look.view, dict[str, Weight]()
-        patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+        patience = pods.patience_of(view)
         for node in view.sorted(NODES):
             if node.is_initialized and ownership.is_ours(view, node):
                 weight = found.setdefault(node.provisioner_name, Weight())

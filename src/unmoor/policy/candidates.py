@@ -221,7 +221,7 @@ def _blocking_pods(roster: Roster, candidate: Candidate, method: Method) -> Iter
     for unreadable in view.unreadable_pods_on(node.name)[:TOLD_MAX]:
         message = pods.about_unreadable(*unreadable)
         yield _blocked(node, machine, method, Reason.UNREADABLE_POD, message)
-    blocking = pods.blocking(candidate.pods, roster.moment, _patience(view))
+    blocking = pods.blocking(candidate.pods, roster.moment, pods.patience_of(view))
     yield from islice(_budgets_of(roster, candidate, blocking, method), TOLD_MAX)
     for kept in islice(protection.of_pods(view, candidate, blocking, roster.moment), TOLD_MAX):
         message = (
@@ -258,10 +258,6 @@ def _budgets_of(
 def _held(candidate: Candidate, method: Method, budget: str, message: str) -> Verdict:
     held = _blocked(candidate.node, candidate.machine, method, Reason.BUDGET, message)
     return msgspec.structs.replace(held, evidence={**held.evidence, "budget": budget})
-
-
-def _patience(view: View) -> pods.Patience:
-    return pods.Patience(view.settings.cadence.stuck_terminating_s)
 
 
 def _refuse(

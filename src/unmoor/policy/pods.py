@@ -25,8 +25,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from unmoor.model.base import Key
+from unmoor.model.kinds import KINDS, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
+from unmoor.model.snapshot import View
 
 
 class Standing(msgspec.Struct, frozen=True):
@@ -77,6 +79,21 @@ class Patience(msgspec.Struct, frozen=True):
             return True
         seen_at = self.seen.get(pod.uid, moment.mono)
         return moment.mono > seen_at + pod.longest_grace_s + self.after_s
+
+
+def patience_of(view: View, seen: Mapping[str, float] | None = None) -> Patience:
+    """Return the patience that the view's settings ask for."""
+    return Patience(view.settings.cadence.stuck_terminating_s, seen)
+
+
+def workload_of(view: View, pod: Pod) -> tuple[str, str]:
+    """Return kind and ``namespace/name`` of what a person would edit, such as the Deployment."""
+    owner = pod.metadata.controller
+    if owner is None:
+        return PODS.kind, "/".join(pod.key)
+    if owner.kind in KINDS and (between := view.get(KINDS[owner.kind], owner.name, pod.namespace)):
+        owner = between.metadata.controller or owner
+    return owner.kind, f"{pod.namespace}/{owner.name}"
 
 
 def standing_of(pod: Pod, moment: Moment, patience: Patience) -> Standing:

@@ -90,7 +90,7 @@ def leaving(view: View, moment: Moment) -> tuple[Pod, ...]:
     One that terminates has its successor already, or gets it when it is gone: that one waits for a
     node itself.
     """
-    patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+    patience = pods.patience_of(view)
     going = sorted(node.name for node in view.all(NODES).values() if _is_going(view, node))
     found = [
         pod

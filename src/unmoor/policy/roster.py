@@ -57,7 +57,7 @@ class Roster:
         """``before``: what the last look has found. ``is_of_all``: most nodes are asked about."""
         self.view = view
         self.moment = moment
-        self._patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+        self._patience = pods.patience_of(view)
         self._pods = view.pods_by_node() if is_of_all else None
         self._unreadable = view.nodes_with_unreadable_pods()
         self._machines: dict[str, Machine | None] = {}

@@ -40,7 +40,7 @@ class Unsettled(msgspec.Struct, frozen=True):
 
 def baseline(view: View, nodes: Iterable[DisruptedNode], moment: Moment) -> tuple[MovedOwner, ...]:
     """Note the owners of the pods that will be evicted with these nodes, and their ready pods."""
-    patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+    patience = pods.patience_of(view)
     on_them = [pod for node in nodes for pod in view.pods_on(node.name)]
     owners: dict[str, MovedOwner] = {}
     for pod in pods.evicted(on_them, moment, patience):

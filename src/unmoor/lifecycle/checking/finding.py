@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
 
-from unmoor.lifecycle.explaining.eviction import patience
 from unmoor.lifecycle.explaining.focus import Focus
 from unmoor.lifecycle.explaining.vocabulary import money
 from unmoor.lifecycle.planning.document import Part
-from unmoor.model.kinds import KINDS, NODES, PODS
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
@@ -76,14 +75,14 @@ class Cluster:
         self.look = Focus(view, moment)
         self.pods = view.sorted(PODS)
         bound = (pod for pod in self.pods if pod.node_name)
-        self.evictable = pods.evicted(bound, moment, patience(view))
+        self.evictable = pods.evicted(bound, moment, pods.patience_of(view))
         self.managed: dict[str, list[Candidate]] = {}
         """The nodes that unmoor manages and that are not being deleted, by provisioner."""
         for node in view.sorted(NODES):
             machine = self.look.roster.machine_of(node)
             owner = view.provisioner(node.provisioner_name)
             if machine is not None and owner is not None and not node.is_deleting:
-                there = pods.blocking(view.pods_on(node.name), moment, patience(view))
+                there = pods.blocking(view.pods_on(node.name), moment, pods.patience_of(view))
                 one = Candidate(node, machine, owner, there)
                 self.managed.setdefault(owner.name, []).append(one)
         self._costs = Costs(view)
@@ -104,10 +103,6 @@ class Cluster:
         """Group pods by what a person would edit, as in ``deployment/shop/web``."""
         found: dict[str, list[Pod]] = {}
         for pod in some:
-            owner = pod.metadata.controller
-            if owner is not None and owner.kind in KINDS:
-                parent = self.view.get(KINDS[owner.kind], owner.name, pod.namespace)
-                owner = (parent.metadata.controller if parent else None) or owner
-            kind, name = (owner.kind.lower(), owner.name) if owner else ("pod", pod.name)
-            found.setdefault(f"{kind}/{pod.namespace}/{name}", []).append(pod)
+            kind, name = pods.workload_of(self.view, pod)
+            found.setdefault(f"{kind.lower()}/{name}", []).append(pod)
         return found

@@ -19,11 +19,6 @@ from unmoor.policy.look import Look
 from unmoor.policy.verdict import Reason
 
 
-def patience(view: View) -> pods.Patience:
-    """Return when a terminating pod counts as stuck."""
-    return pods.Patience(view.settings.cadence.stuck_terminating_s)
-
-
 def allowed(view: View, some: Iterable[Pod]) -> str:
     """Say how many evictions the budgets over these pods allow."""
     over = {one.key: one for pod in some for one in drain.budgets_over(view, pod)}
@@ -55,7 +50,7 @@ def _waits(look: Look, node: Node) -> Iterator[Gate]:
     view = look.view
     deadline = drain.deadline_of(node, view.settings.drain_deadline_s)
     plan = drain.plan(
-        view.pods_on(node.name), look.moment, patience=patience(view), deadline=deadline
+        view.pods_on(node.name), look.moment, patience=pods.patience_of(view), deadline=deadline
     )
     yield Gate(
         "pods left",

@@ -46,7 +46,7 @@ def explain(view: View, moment: Moment, pod: Pod) -> Explanation:
         return _explanation(pod, "orphaned", [Gate("node", Result.REFUSE, pod.node_name)])
     look = Focus(view, moment, [node])
     about_node = explain_in(look, node).answer
-    standing = pods.standing_of(pod, moment, eviction.patience(view))
+    standing = pods.standing_of(pod, moment, pods.patience_of(view))
     asked = [Gate("kind", Result.INFO, standing.why), _annotation(look, node, pod, standing)]
     plan = Plan()
     if standing.may_block:

@@ -21,7 +21,6 @@ from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Sequence
 from unmoor.model import kinds, names
 from unmoor.model.base import Object
-from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Consolidation, Provisioner
 from unmoor.model.settings import SETTINGS
 from unmoor.policy import drain, observing, pause, pods, protection, stalls
@@ -112,7 +111,7 @@ def _gathered(
         said.setdefault(one.subject.name, []).append(one)
     kept: dict[_Cause, dict[str, None]] = {}
     lifts: dict[_Cause, list[_Lift]] = {}
-    patience = pods.Patience(world.settings.cadence.stuck_terminating_s)
+    patience = pods.patience_of(world)
     for node in world.sorted(kinds.NODES):
         machine, provisioner = world.machine_of(node), world.provisioner(node.provisioner_name)
         if machine is None or provisioner is None or node.name not in said:
@@ -147,19 +146,8 @@ def _of_pods(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, 
             yield _Cause(kinds.BUDGETS.kind, "/".join(budget.key), *why), _dropping(budget)
     for one in protection.of_pods(world, candidate, candidate.pods, world.moment):
         remedy = f"remove the pod annotation {one.annotation}"
-        cause = _Cause(*_workload(world, one.pod), Reason.DO_NOT_EVICT, remedy)
+        cause = _Cause(*pods.workload_of(world, one.pod), Reason.DO_NOT_EVICT, remedy)
         yield cause, _removing(one.pod, *protection.POD_ANNOTATIONS)
-
-
-def _workload(world: Projection, pod: Pod) -> tuple[str, str]:
-    """Kind and name of what a person would edit."""
-    owner = pod.metadata.controller
-    if owner is None:
-        return kinds.PODS.kind, "/".join(pod.key)
-    between = world.get(kinds.REPLICA_SETS, owner.name, pod.namespace)
-    if between is not None and between.uid == owner.uid:
-        owner = between.metadata.controller or owner
-    return owner.kind, f"{pod.namespace}/{owner.name}"
 
 
 def _of_annotations(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:

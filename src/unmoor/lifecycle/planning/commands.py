@@ -49,7 +49,7 @@ def carried_out(
 ) -> document.Command:
     """Carry a command out on ``world``, and describe it. ``start_s``: since the plan began."""
     nodes = [*filter(None, (world.node(one.name) for one in command.nodes))]
-    patience = pods.Patience(world.settings.cadence.stuck_terminating_s)
+    patience = pods.patience_of(world)
     on = {one.name: pods.evicted(world.pods_on(one.name), world.moment, patience) for one in nodes}
     evicted = {pod.key: pod for some in on.values() for pod in some}
     going = [
