@@ -9,6 +9,7 @@ import jsonschema_rs
 import pytest
 from click.testing import CliRunner, Result
 
+from tests.plans.dumps import N100
 from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
 
@@ -84,3 +85,25 @@ def test_a_wrong_what_if_says_what_to_write(wrong: str, said: str) -> None:
 
     assert (result.exit_code, result.stdout) == (2, "")
     assert said in result.stderr
+
+
+def test_a_roll_names_only_held_nodes_that_are_due() -> None:
+    scope = ("--provisioner", "cart", "--steps", "1")
+
+    assert "3 nodes due for drift" in run(*scope, "--image", "ami-new").stdout
+    assert "Held back" not in run(*scope).stdout
+
+
+def test_the_remedy_for_consolidation_names_both_fields() -> None:
+    remedies = {one["name"]: one["remedy"] for one in planned("--provisioner", "batch")["blockers"]}
+
+    assert "enabled to true, and remove spec.ttlSecondsAfterEmpty" in remedies["batch"]
+
+
+def test_a_hint_that_was_followed_is_not_repeated() -> None:
+    edit = "provisioner/default.spec.consolidation.enabled=true"
+    call = ["plan", "--from", str(N100), "--method", "drift", "-o", "json"]
+
+    for more in ([], ["--set", edit]):
+        warnings = json.loads(CliRunner().invoke(main, call + more).stdout)["warnings"]
+        assert any(edit in line for line in warnings) == (not more)

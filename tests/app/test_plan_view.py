@@ -66,6 +66,13 @@ def test_a_roll_has_its_order_duration_replacements_and_cost() -> None:
     assert "the first 2 nodes" in words(replace(plan, commands=commands, is_complete=False))
 
 
+def test_a_spot_node_is_marked() -> None:
+    plan = halving(2)
+    nodes = (replace(plan.nodes[0], capacity_type="spot"), plan.nodes[1])
+
+    assert "node-0 m5.xlarge spot 146" in words(replace(plan, nodes=nodes))
+
+
 def test_long_node_names_leave_room_for_the_bars() -> None:
     plan = halving(2)
     plan = replace(plan, nodes=tuple(replace(one, name="x" * 57 + one.name) for one in plan.nodes))

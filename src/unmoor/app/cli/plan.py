@@ -16,7 +16,7 @@ import msgspec
 from unmoor.app.cli.command import DURATION, Command, F
 from unmoor.app.cli.source import Source, read_survey, source_options, status_line
 from unmoor.app.survey import Survey
-from unmoor.app.survey.assembly import without_gc
+from unmoor.app.survey.assembly import consolidation_hint, without_gc
 from unmoor.lifecycle.planning import document, report, what_if
 from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.projection import Projection
@@ -146,6 +146,9 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
             what_if.go_to(world, asked.at)
     with status_line() as show:
         found = report.plan_of(world, world.moment, scope, show)
+    pools = world.sorted(kinds.PROVISIONERS)
+    followed = {consolidation_hint(one.name) for one in pools if one.is_consolidation_enabled}
+    about_input = [line for line in survey.warnings() if line not in followed]
     edits = {
         "set": asked.edits,
         "delete": asked.deletions,
@@ -159,7 +162,7 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
         controller=str(survey.controller),
         prices=survey.prices,
         is_safe=survey.is_safe,
-        warnings=(*survey.warnings(), *warnings, *found.warnings),
+        warnings=(*about_input, *warnings, *found.warnings),
         left_out=tuple(
             document.LeftOut(one.file, one.position, one.object, one.problem)
             for one in survey.left_out

@@ -8,7 +8,7 @@ Must not: lay anything out.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC
 
 from unmoor.lifecycle.planning import document
@@ -31,6 +31,15 @@ UNSAFE = (
 ROLLS = {row.method: f"{row.method.capitalize()} roll" for row in METHODS if row.is_roll}
 ROUTINE = {Reason.NOT_CONFIGURED, Reason.NOT_EMPTY, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED}
 """Reasons that only say that a method has nothing to do with a node."""
+HOLDING = {
+    Reason.BUDGET,
+    Reason.TWO_BUDGETS,
+    Reason.BUDGET_SPENT,
+    Reason.DO_NOT_EVICT,
+    Reason.DO_NOT_DISRUPT,
+    Reason.PAUSED,
+}
+"""Reasons by which a budget or an annotation keeps a node that a method wants."""
 BOUNDS = {"linear-program": "a linear program", "resources": "the plain resource bound"}
 CENTS_BELOW_USD = 10
 
@@ -108,12 +117,26 @@ def answers(plan: Plan) -> list[Row]:
         rows.append((label, f"{size}, in this order: {named(nodes)}"))
     if not rolls(plan) and any(one.startswith("--image") for one in plan.what_if):
         rows.append(("Roll", "no node rolls in this plan"))
+    rows += _held_back(plan)
     for top in plan.blockers[:1]:
         if_lifted = " if lifted" * ((top.saving_per_month or 0) > 0)
         rows.append(("Top blocker", f"{top.kind} {top.name}: {worth(plan, top)}{if_lifted}"))
         rows.append(("To lift it", top.remedy))
     rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
     return rows
+
+
+def _held_back(plan: Plan) -> Iterator[Row]:
+    for method in ROLLS:
+        held = {
+            node.name: f"{node.name} ({one.reason})"
+            for node in plan.nodes
+            for one in node.stays
+            if one.method == method and one.reason in HOLDING
+        }
+        if held:
+            due = f"{counted(len(held), 'node')} due for {method}"
+            yield "Held back", f"{due}: {named(tuple(held.values()))}"
 
 
 def rolls(plan: Plan) -> dict[str, list[Command]]:
@@ -152,6 +175,8 @@ def bound(plan: Plan) -> str:
     text = f"Lower bound: {monthly(least)}, by {BOUNDS.get(plan.bound.how, plan.bound.how)}."
     if (after := plan.after.price_per_month) is not None and after >= least:
         text += f" The plan ends {monthly(after - least)} above it."
+    if plan.blockers:
+        text += " Lifting a blocker may lower the bound."
     if note := plan.bound.note.rstrip("."):
         text += f" {note[0].upper()}{note[1:]}."
     return f"{text} Prices: {plan.prices}."

@@ -20,6 +20,7 @@ from rich.text import Text
 from unmoor.app.plan_view import bars, sentences
 from unmoor.lifecycle.planning.document import Node, Plan
 from unmoor.model.money import HOURS_PER_MONTH
+from unmoor.model.names import SPOT
 from unmoor.model.wording import NAMED_MAX, counted
 
 T = TypeVar("T")
@@ -202,7 +203,7 @@ def _labels(out: _Printer, nodes: Sequence[Node]) -> list[str]:
     name_max = out.limit(max(room - 2, TEXT_COLUMNS_MIN))
     columns = (
         ("<", ["node", *(_elided(out.clean(node.name), name_max) for node in nodes)]),
-        ("<", ["type", *(out.clean(node.instance_type) for node in nodes)]),
+        ("<", ["type", *(out.clean(_type(node)) for node in nodes)]),
         (">", ["USD/month", *(_month(node.price_per_hour) for node in nodes)]),
     )
     shown: list[list[str]] = []
@@ -212,6 +213,10 @@ def _labels(out: _Printer, nodes: Sequence[Node]) -> list[str]:
         if room >= 0 or not shown:
             shown.append([f"{cell:{align}{width}}" for cell in cells])
     return ["  ".join(cells) for cells in zip(*shown, strict=True)]
+
+
+def _type(node: Node) -> str:
+    return f"{node.instance_type} {SPOT}" if node.capacity_type == SPOT else node.instance_type
 
 
 def _elided(name: str, most: int | None) -> str:
@@ -240,7 +245,10 @@ def _stays(out: _Printer, plan: Plan) -> None:
             groups[reason][message].append(node.name)
             sizes[reason] += 1
     if groups:
-        out.heading("Why the remaining nodes stay", "For all details: unmoor explain node/NAME")
+        out.heading(
+            "Why the remaining nodes stay",
+            "At the end of the plan. For a node as it is now: unmoor explain node/NAME",
+        )
     for reason, size in out.first(sizes.most_common(), NOTED_MAX, "reason"):
         out.say(f"{reason} ({counted(size, 'node')})", "  ", "bold")
         messages = list(groups[reason].items())

@@ -120,6 +120,14 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
     )
 
 
+def consolidation_hint(pool: str) -> str:
+    """Return the note for a NodePool whose consolidation is off."""
+    return (
+        f"NodePool {pool} does not consolidate underutilized nodes; to see what that would "
+        f"save: unmoor plan --set provisioner/{pool}.spec.consolidation.enabled=true"
+    )
+
+
 def _convert(
     found: Inventory, store: Store, types: Sequence[InstanceType], *, has_pools: bool
 ) -> list[str]:
@@ -130,8 +138,7 @@ def _convert(
         return [f"{groups} inferred from labels, with consolidation on and no minimum size"]
     karpenter.convert(found, store, types)
     return [
-        f"NodePool {one.name} does not consolidate underutilized nodes; to see what that would "
-        f"save: unmoor plan --set provisioner/{one.name}.spec.consolidation.enabled=true"
+        consolidation_hint(one.name)
         for one in store.sorted(kinds.PROVISIONERS)
         if one.converted_from and not one.is_consolidation_enabled and one.ttl_after_empty_s is None
     ]

@@ -33,7 +33,7 @@ NODE_LOOKS = 4_000
 LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (0.0, "lower it"),
-    "unmoor.movedWorkloadRespect": (0.0, "nothing: it lapses by itself; raise --wait to see"),
+    "unmoor.movedWorkloadRespect": (0.0, "set it to 0s; or wait (--wait 1h), which may save less"),
     "unmoor.replacedTypeRespect": (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
@@ -184,13 +184,22 @@ def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tupl
             consolidation=Consolidation(enabled=True),
             ttl_seconds_after_empty=None,
         )
-        remedy = "let it consolidate underutilized nodes"
+        remedy = _how_to_consolidate(provisioner)
         cause = _Cause(_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
         yield cause, lambda world: world.put(replace(provisioner, spec=spec))
     for one in said:
         if key := next((key for key in LIFTED_SETTINGS if key in one.message), ""):
             value, remedy = LIFTED_SETTINGS[key]
             yield _Cause(SETTING, key, one.reason, remedy), _setting(key, value)
+
+
+def _how_to_consolidate(provisioner: Provisioner) -> str:
+    if provisioner.converted_from:
+        return (
+            "use consolidationPolicy WhenEmptyOrUnderutilized, and a duration as consolidateAfter"
+        )
+    also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
+    return f"set spec.consolidation.enabled to true{also}"
 
 
 def _kind(provisioner: Provisioner) -> str:
