@@ -59,7 +59,7 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
             for pool in pools:
                 pool["spec"]["ttlSecondsUntilExpired"] = LIFETIME_S
             for name, machine in drawn.items():
-                born = {"creationTimestamp": f"2025-11-{dice.randint(10, 30)}T08:00:00Z"}
+                born = {"creationTimestamp": f"2025-11-{dice.randint(10, 30)}T{8:02}:00:00Z"}
                 machine["metadata"] |= born
                 nodes[name]["metadata"] |= born
         case 1:
