@@ -33,7 +33,10 @@ NODE_LOOKS = 4_000
 LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (0.0, "lower it"),
-    "unmoor.movedWorkloadRespect": (0.0, "set it to 0s; or wait (--wait 1h), which may save less"),
+    "unmoor.movedWorkloadRespect": (
+        0.0,
+        "it lapses; --wait 1h shows the saving, which may be less",
+    ),
     "unmoor.replacedTypeRespect": (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
