@@ -136,3 +136,12 @@ def test_bad_expectations_are_refused(tmp_path: Path, expect: str, said: str) ->
     done = called(tmp_path, expect)
     assert done.exit_code == 1
     assert said in done.stderr
+
+
+def test_objects_that_no_api_server_would_hold_do_not_end_a_replay(tmp_path: Path) -> None:
+    bare = {"kind": "Pod", "metadata": {"name": "bare"}}
+    agent = {"kind": "DaemonSet", "metadata": {"name": "agent"}}
+    lost, unversioned = pod("lost-0", "a"), pod("job-0", "a", owner="CloneSet")
+    lost["metadata"]["namespace"] = "Not A Name"
+    del unversioned["metadata"]["ownerReferences"][0]["apiVersion"]
+    assert replayed(tmp_path, *TWO, bare, agent, lost, unversioned).removed_nodes == ("b",)

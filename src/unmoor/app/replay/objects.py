@@ -37,7 +37,13 @@ def restorable(survey: Survey, overrides: Mapping[str, str]) -> Objects:
         # Nobody is here to release the finalizers of other controllers.
         if finalizers := meta.get("finalizers"):
             meta["finalizers"] = [one for one in finalizers if one == names.TERMINATION_FINALIZER]
-        if ref.kind == "Pod":
+        for owner in meta.get("ownerReferences", ()):
+            known = kinds.KINDS.get(owner.setdefault("kind", ""))
+            owner.setdefault("apiVersion", known.api_version if known else "")
+        if ref.kind == "DaemonSet" and "template" not in body.get("spec", ()):
+            body["spec"] = _stand_in(view, ref, meta["uid"])["spec"]
+        elif ref.kind == "Pod":
+            body.setdefault("spec", {})
             _complete_pod(view, ref, objects)
         elif ref.kind == "Node" and kinds.INSTANCES.ref(ref.name) not in objects:
             meta["labels"] = {**meta.get("labels", {}), HOLLOW: names.TRUE}

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from unmoor.app.replay.objects import STAND_IN, restorable
 from unmoor.app.survey import Survey
+from unmoor.app.survey.inventory import uid_for
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.base import JSON, Ref
@@ -96,6 +97,7 @@ class Restored(World):
         except ApiError as error:
             # Left out, a pod or a budget would make its node look easier to remove.
             self.rejected.append(f"{ref}: {error.message}")
+            body["metadata"].setdefault("uid", uid_for(ref.kind, *ref.key))
             self.server.store.put(self.server.store.tables[ref.kind], ref.key, body)
 
     def cast(self) -> Sequence[Actor]:
