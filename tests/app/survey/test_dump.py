@@ -106,6 +106,8 @@ def test_no_name_survives_and_what_decides_does() -> None:
         node("acme-2", SHAPE | {"acme.io/rank": "10"}, {names.PAUSED: "by=acme"}),
         node("acme-3", taints=[{"key": "acme", "value": "acme", "effect": "NoSchedule"}]),
         pod("acme-web", "acme-1", affinity={"nodeAffinity": required}, containers=[container]),
+        node("acme-4", {"karpenter.acme.io/instance-owner": "acme"}, {names.DO_NOT_DISRUPT: "true"})
+        | {"status": {"conditions": [{"type": "acmeUp", "status": "True", "reason": "acme"}]}},
         pod("acme-broken", "acme-3", priority="acme"),
     )
     text = dumped(original, "--anonymise")

@@ -145,6 +145,8 @@ def test_large_yaml_is_refused_with_the_remedy() -> None:
             "daemonset/o/x: it has ready pods",
             False,
         ),
+        ({"kind": "Status", "code": 403}, "a Status in place of objects", False),
+        ({"kind": "PodList", "items": PODS}, "a PodList in place of objects", False),
         (obj("Node", ""), "node: it has no metadata.name", False),
     ],
 )
@@ -153,6 +155,18 @@ def test_a_bad_item_is_named(item: Any, message: str, *, is_safe: bool) -> None:
     assert str(*survey.left_out).startswith(f"dump: items[0]: {message}")
     assert survey.is_safe is is_safe
     assert going(survey)
+
+
+def test_a_selection_of_a_namespace_s_pods_is_not_safe() -> None:
+    survey = surveyed(obj("StatefulSet", "db", status={"readyReplicas": 2}), *ITEMS)
+    assert "statefulset/shop/db: it has ready pods" in str(*survey.left_out)
+    assert not survey.is_safe
+
+
+def test_one_namespace_alone_is_pointed_out() -> None:
+    elsewhere = obj("Pod", "dns", {"namespace": "kube-system"})
+    assert "without -A" in str(surveyed(*ITEMS).warnings())
+    assert "without -A" not in str(surveyed(*ITEMS, elsewhere).warnings())
 
 
 @pytest.mark.parametrize("odd", [{"cpu": "1,5"}, {"priority": "high"}])

@@ -33,6 +33,11 @@ _ENUMERATION = re.compile(
     r"kind|type|status|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
     r"accessModes|volumeBindingMode|action|amiFamily|volumeType|containerRuntime"
 )
+_STANDARD_CONDITION = re.compile(
+    r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
+    r"DisruptionTarget|(Memory|Disk|PID)Pressure|NetworkUnavailable"
+)
+"""Of pods and nodes. Readiness gates and problem detectors add others, named by their users."""
 _DROPPED = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
 _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
@@ -49,7 +54,7 @@ _DESCRIPTIVE_LABELS = {
     names.OBSERVED,
 }
 """Key and value stay."""
-_OF_INSTANCE_TYPE = re.compile(r"karpenter\.[a-z0-9.]+/instance-[-a-z]+")
+_OF_INSTANCE_TYPE = re.compile(r"karpenter\.(k8s\.[a-z]+|azure\.com)/instance-[-a-z]+")
 _KNOWN_KEYS = {
     *_DESCRIPTIVE_LABELS,
     *node_groups.GROUP_LABELS,
@@ -143,6 +148,10 @@ class Anonymiser:
             made["apiVersion"] = READ[kind].api_version
         if kind == "PriorityClass" and name in _KEPT_VALUES["priorityClassName"]:
             made["metadata"]["name"] = name
+        if kind in {"Pod", "Node"} and (conditions := made.get("status", {}).get("conditions")):
+            conditions[:] = [
+                one for one in conditions if _STANDARD_CONDITION.fullmatch(one["type"])
+            ]
         # Names of storage drivers, under field names that elsewhere hold names of objects.
         if kind == "StorageClass":
             made["provisioner"] = body.get("provisioner", "")

@@ -115,7 +115,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         prices=offer.prices,
         left_out=left_out,
         unread=gaps.unread(found),
-        notes=tuple(filter(None, (*notes, *about_prices))),
+        notes=tuple(filter(None, (*notes, gaps.about_namespaces(found), *about_prices))),
         raw=found.raw,
     )
 

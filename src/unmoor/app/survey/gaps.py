@@ -109,14 +109,39 @@ def report_inconsistencies(found: Inventory) -> None:
 
 
 def _report_missing_pods(found: Inventory) -> None:
-    """Pods that were listed without ``-A`` make nodes look empty."""
+    """Pods that were listed without ``-A``, or with a selector, make nodes look empty."""
+    is_whole = _is_whole(found)  # then an owner without pods only has a status that lags
     seen = {namespace for namespace, _ in found.objects["Pod"]}
+    owners = {
+        (owner.kind, pod.namespace, owner.name)
+        for pod in found.objects["Pod"].values()
+        for owner in pod.metadata.owner_references
+    }
+    reported = set()
     for kind, field in _READY_PODS.items() if seen else ():
         for obj in found.sorted(READ[kind]):
-            if obj.namespace not in seen and getattr(obj.status, field):
-                seen.add(obj.namespace)
-                problem = "it has ready pods, but the input has none in its namespace: list with -A"
+            by_namespace = is_whole or kind == kinds.BUDGETS.kind
+            has_pods = obj.namespace in seen if by_namespace else (kind, *obj.key) in owners
+            if getattr(obj.status, field) and not has_pods and obj.namespace not in reported:
+                reported.add(obj.namespace)
+                problem = "it has ready pods, but the input has none: list with -A and no selector"
                 found.report(obj, problem, is_safe=False)
+
+
+def about_namespaces(found: Inventory) -> str:
+    """Return a note when all pods of kubectl's output share a namespace, else ""."""
+    seen = {namespace for namespace, _ in found.objects["Pod"]}
+    if len(seen) != 1 or _is_whole(found):
+        return ""
+    return (
+        f"all pods are in namespace {min(seen)!r}: if they were listed without -A, nodes look "
+        "emptier than they are and no saving is safe"
+    )
+
+
+def _is_whole(found: Inventory) -> bool:
+    """True when unmoor itself has listed the pods."""
+    return found.taken_at is not None and found.listed | found.refused.keys() >= READ.keys()
 
 
 def _quantity_problem(quantities: resources.Quantities) -> str:

@@ -37,6 +37,8 @@ PROGRESS_OBJECTS = 2_000
 PLAUSIBLE_YEARS = range(2000, 2200)
 """A time outside these is a placeholder, and does not date a dump."""
 _KIND_OF = {one.type: kind for kind, one in READ.items()}
+_IN_PLACE_OF_OBJECTS = {"Status", "Table", "List", *(f"{kind}List" for kind in READ)}
+"""An error of the API server, or a list inside a list: what it stands for is missing."""
 _TIMES = ("start_time", "last_pod_event_time", "finished_at")
 
 
@@ -138,6 +140,9 @@ class Inventory:
         said = said if said.kind else default
         if not said.kind:
             self.lose(where, "not a Kubernetes object: it has no kind")
+        elif said.kind in _IN_PLACE_OF_OBJECTS:
+            remedy = "pass the output of `kubectl get -o json` as it is"
+            self.lose(where, f"a {said.kind} in place of objects: {remedy}")
         elif (resource := resource_of(said)) is None:
             group = said.api_version.rpartition("/")[0]
             self.ignored[cut(f"{said.kind}.{group}" if group else said.kind)] += 1
