@@ -64,6 +64,14 @@ class Stage:
         for words in [one for one in self.on if one in text]:
             self.on.pop(words)()
 
+    async def make_plan(self, steps: int | None = None) -> None:
+        now = await self.target.survey()
+        self.plan = with_digest(plan_of(now.store, now.moment, Scope(steps=steps)))
+
+    async def edit_provisioner(self, **spec: Any) -> None:
+        self.server.patch(kinds.PROVISIONERS.ref("workers"), {"spec": spec})
+        await self.world.clock.sleep(START_S)
+
     async def apply(self) -> list[Result]:
         run = Run(self.target, self.plan, await self.target.mode())
         self.task = asyncio.create_task(run.apply(1800))
@@ -116,8 +124,7 @@ def play(
             if mode is Mode.CONTROLLER:
                 await unmoor.start()
             await world.clock.sleep(START_S)
-            now = await stage.target.survey()
-            stage.plan = with_digest(plan_of(now.store, now.moment, Scope()))
+            await stage.make_plan()
             await story(stage)
             await unmoor.stop()
 
@@ -256,9 +263,11 @@ def test_a_termination_is_only_waited_for(tmp_path: Path) -> None:
     play(tmp_path, Mode.CONTROLLER, story)
 
 
+KEEP = {"metadata": {"annotations": {names.SCALE_DOWN_DISABLED: "true"}}}
 MISHAPS: dict[str, tuple[str, Callable[[Stage], object]]] = {
     "uncordoned b": ("c is cordoned", lambda stage: stage.cordon("b", to=False)),
     "uncordoned node b": ("pods ready", lambda stage: stage.cordon("b", to=False)),
+    "now protected": ("pods ready", lambda stage: stage.server.patch(kinds.NODES.ref("b"), KEEP)),
     "a pod came": ("pods ready", lambda stage: stage.put(pod("late", "b", owner=""))),
     "not you": ("is cordoned", lambda stage: stage.forbidden.add(("delete", "Node"))),
 }
@@ -275,6 +284,67 @@ def test_a_failure_lifts_our_cordons_only(tmp_path: Path, said: str) -> None:
         assert stage.nodes() == "abC"
 
     play(tmp_path, Mode.DIRECT, story)
+
+
+@pytest.mark.parametrize("said", ["uncordoned", "do-not-evict"])
+def test_a_person_can_stop_a_drain(tmp_path: Path, said: str) -> None:
+    async def story(stage: Stage) -> None:
+        stage.world.kubelets.delays = KubeletDelays(start_s=(10, 10))
+        ways = {"uncordoned": lambda: stage.cordon("b", to=False), "do-not-evict": stage.protect}
+        stage.on = {"web-0: terminating": ways[said]}
+        assert said in str((await stage.apply())[0].reasons)
+        assert (stage.nodes(), [one.name for one in stage.view.pods_on("b")]) == ("ab", ["web-1"])
+
+    pods = (pod("web-0", "b"), pod("web-1", "b"), budget("web", 1))
+    play(tmp_path, Mode.DIRECT, story, (kept("a"), node("b"), *pods))
+
+
+def test_cordons_are_lifted_after_a_short_outage(tmp_path: Path) -> None:
+    async def story(stage: Stage) -> None:
+        def fail() -> None:
+            stage.forbidden.add(("get", "Node"))
+            asyncio.get_running_loop().call_later(START_S, stage.forbidden.clear)
+
+        stage.on = {"is cordoned": fail}
+        assert (await stage.states(), stage.nodes()) == (["failed"], "abc")
+
+    play(tmp_path, Mode.DIRECT, story)
+
+
+def test_a_workload_is_not_taken_for_one_with_a_longer_name(tmp_path: Path) -> None:
+    async def story(stage: Stage) -> None:
+        stage.put(pod("db-0", "b", owner="StatefulSet"))
+        assert "now runs pod default/db-0" in str((await stage.apply())[0].reasons)
+
+    exporter = pod("db-exporter-x7k2p", "b")
+    exporter["metadata"]["ownerReferences"][0] |= {"name": "db-exporter", "uid": "exporter"}
+    play(tmp_path, Mode.DIRECT, story, (kept("a"), node("b"), exporter))
+
+
+def test_a_roll_that_avoids_the_next_node_is_carried_out(tmp_path: Path) -> None:
+    async def story(stage: Stage) -> None:
+        await stage.edit_provisioner(ttlSecondsUntilExpired=3600)
+        await stage.make_plan(steps=1)
+        (one,) = stage.plan.commands
+        assert (one.method, len(one.nodes), len(one.replacements)) == ("expiration", 1, 1)
+        (result,) = await stage.apply()
+        assert (result.reasons, result.state) == ((), "done")
+
+    play(tmp_path, Mode.CONTROLLER, story, THREE[1:])
+
+
+def test_no_machine_is_launched_where_its_provisioner_forbids_it_by_now(tmp_path: Path) -> None:
+    async def story(stage: Stage) -> None:
+        spot = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["spot"]}
+        small = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
+        await stage.edit_provisioner(requirements=[small, spot])
+        await stage.make_plan()
+        assert stage.plan.commands[0].replacements[0].capacity_type == "spot"
+        await stage.edit_provisioner(requirements=[small, spot | {"values": ["on-demand"]}])
+        assert names.CAPACITY_TYPE in str((await stage.apply())[0].reasons)
+        assert not stage.writes
+
+    play(tmp_path, Mode.CONTROLLER, story, DEAR)
 
 
 def test_no_node_is_deleted_while_its_pods_do_not_come_back(tmp_path: Path) -> None:
@@ -297,6 +367,8 @@ def test_a_dead_unmoor_keeps_its_finalizers_and_an_observer_is_no_controller(
         with pytest.raises(Failure, match="--observe"):
             await stage.target.mode()
         await observer.kill()
+        with pytest.raises(Failure, match="has stopped meanwhile"):
+            await stage.target.check_mode(Mode.CONTROLLER)
         (result,) = await stage.apply()
         assert (result.state, stage.nodes()) == ("done", "aBC")
         assert "until unmoor runs again" in result.notes[0]

@@ -26,8 +26,11 @@ from unmoor.lifecycle import drain
 from unmoor.lifecycle.drain_report import about_stuck
 from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.eviction import Memory
+from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import BUDGETS, NODES, PODS, Resource
+from unmoor.model.moment import Moment
 from unmoor.model.observation import ProblemKind
+from unmoor.model.snapshot import View
 from unmoor.policy import caveats
 from unmoor.policy import pods as standing
 from unmoor.policy.caveats import Caveat
@@ -90,8 +93,14 @@ class Ports(msgspec.Struct, frozen=True):
 class Draining:
     """One node's drain. ``run`` it once; ``states`` is what is known while it runs."""
 
-    def __init__(self, ports: Ports, node: str, show: Callable[[Change], None]) -> None:
-        """``show`` hears every change as it happens."""
+    def __init__(
+        self,
+        ports: Ports,
+        node: str,
+        show: Callable[[Change], None],
+        objection: Callable[[View, Moment], str] = lambda _view, _moment: "",
+    ) -> None:
+        """``show`` hears every change. ``objection``: why to stop, asked before every step."""
         self.node = node
         self.states: dict[str, str] = {}
         """State of each pod that is waited for, by namespace/name."""
@@ -101,6 +110,7 @@ class Draining:
         self.moved = 0
         self._ports = ports
         self._show = show
+        self._objection = objection
         self._store = Store()
         self._story = Story()
         self._told = Told()
@@ -171,7 +181,15 @@ class Draining:
             Wake(resource.kind, lambda _view, _old, _new: (self.node,))
             for resource in (NODES, PODS, BUDGETS)
         )
-        return Reconciler(name="drain", step=drain.by_person(deadline), wakes=wakes)
+        advance = drain.by_person(deadline)
+
+        def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+            if why := self._objection(view, moment):
+                self._fail(why)
+                return Step()
+            return advance(view, key, memory, moment)
+
+        return Reconciler(name="drain", step=step, wakes=wakes)
 
     def _report(self, resource: Resource[Any], problem: str) -> None:
         if problem != self._cluster.last:  # that no answer came is told once for all kinds

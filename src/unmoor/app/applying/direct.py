@@ -8,26 +8,31 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from http import HTTPStatus
 
 from unmoor.app.applying.target import Target
 from unmoor.app.cli.command import Failure
 from unmoor.app.draining import Change, Draining, Ports
 from unmoor.lifecycle import effects
+from unmoor.lifecycle.planning import assumptions
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import NODES, PODS, ref_of
+from unmoor.model.machine import Machine
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.wording import named
-from unmoor.policy import settling
+from unmoor.policy import protection, settling
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
 from unmoor.runtime.recorder import EventRecorder
 
 CLAIM = "apply"
 """The value of ``unmoor.dev/cordoned`` on a node that was cordoned from here."""
 CONFLICTS_MAX = 5
+RELEASE_S = 30.0
+"""So long an uncordon is retried: the outage that ended the command may still last."""
 
 
 def is_claimed(node: Node) -> bool:
@@ -74,20 +79,30 @@ class Remover:
                 self._note(f"node {now.name} is uncordoned again")
 
         async def attempt(node: Node) -> None:
+            why = "interrupted"
             try:
-                await self._as_seen(node, uncordon)
-            except (PortError, Failure) as error:
-                self._note(f"it may be cordoned still ({error}): kubectl uncordon {node.name}")
+                async for waited_s in self._target.pauses():
+                    try:
+                        await self._as_seen(node, uncordon)
+                        why = ""
+                    except (PortError, Failure, assumptions.Refusal) as error:
+                        why = str(error)
+                    if not why or waited_s >= RELEASE_S:
+                        return
+            finally:
+                if why:
+                    self._note(f"it may be cordoned still ({why}): kubectl uncordon {node.name}")
 
         await asyncio.gather(*map(attempt, nodes))
 
-    async def drain(self, node: Node) -> None:
-        """Evict its pods under their budgets, without any deadline."""
+    async def drain(self, node: Node, machine: Machine) -> None:
+        """Evict its pods under their budgets, without any deadline, until a person objects."""
         api, clock = self._target.api, self._target.clock
         recorder = EventRecorder(api, clock, component="unmoor-apply")
         sending = asyncio.create_task(recorder.run())
         try:
-            draining = Draining(Ports(api, clock, recorder), node.name, self._show)
+            objection = partial(assumptions.objection, node, machine)
+            draining = Draining(Ports(api, clock, recorder), node.name, self._show, objection)
             end = await draining.run(deadline_s=None, timeout_s=None)
         finally:
             sending.cancel()
@@ -96,12 +111,14 @@ class Remover:
         if not end.is_drained:
             raise Failure(f"node {node.name} is not drained", end.blockers)
 
-    async def delete(self, node: Node) -> None:
-        """Delete a drained node, unless it is uncordoned or has pods again."""
+    async def delete(self, node: Node, machine: Machine) -> None:
+        """Delete a drained node, unless it is uncordoned, protected or has pods again."""
 
         async def write(now: Node) -> None:
             if not now.is_cordoned:
                 raise Failure(f"somebody has uncordoned node {now.name}")
+            if annotation := protection.of_node(now, machine):
+                raise Failure(f"node {now.name} is now protected by {annotation}")
             page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={now.name}"))
             if page.broken or has_workload(page.items):
                 raise Failure(f"node {now.name} is not deleted: a pod came after the drain")

@@ -22,7 +22,7 @@ from unmoor.lifecycle.planning.assumptions import Refusal
 from unmoor.lifecycle.planning.document import Plan
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model.duration import format_duration
-from unmoor.model.kinds import DISRUPTIONS, NODES
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
 from unmoor.model.node import Node
 from unmoor.model.wording import named
 from unmoor.policy import settling
@@ -243,9 +243,10 @@ class Run:
                 if taken := tuple(one.name for one in left if not one.is_cordoned):
                     raise Refusal(f"somebody has uncordoned {named(taken)}")
                 moved = settling.baseline(survey.store, command.nodes[:1], survey.moment)
-                await remover.drain(left[0])
+                machine = survey.store.all(MACHINES)["", command.nodes[0].machine]
+                await remover.drain(left[0], machine)
                 if moved:  # until they are ready, the node is their way back
                     await remover.settle(moved)
-                await remover.delete(left[0])
+                await remover.delete(left[0], machine)
         finally:
             await remover.release(nodes)

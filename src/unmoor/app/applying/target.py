@@ -94,6 +94,12 @@ class Target:
             )
         return Mode.DIRECT
 
+    async def check_mode(self, before: Mode) -> None:
+        """Raise Failure when unmoor has started or stopped since ``mode`` gave this answer."""
+        if await self.mode() is not before:
+            change = "started" if before is Mode.DIRECT else "stopped"
+            raise Failure(f"unmoor has {change} meanwhile; nothing was changed: apply again")
+
     async def _held(self, name: str) -> list[str]:
         """The namespaces in which a Lease of this name is being renewed."""
         try:

@@ -70,6 +70,7 @@ def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **given: An
         click.echo("\n".join(_lines(plan, run)), err=True)
         if not yes:
             click.confirm("Evict these pods and remove these nodes?", abort=True, err=True)
+            session.has_asked = True
         run = session.run(is_preview=False)
     if output == "json":
         results = msgspec.to_builtins(run.results)
@@ -92,6 +93,7 @@ class _Session:
     def __init__(self, plan: Plan, mode: str | None, timeout_s: float, **given: Any) -> None:
         self._plan, self._timeout_s = plan, timeout_s
         self._mode = Mode(mode) if mode else None
+        self._is_mode_given, self.has_asked = bool(mode), False
         self._cluster = (given.pop("kubeconfig"), given.pop("context"))
         self._options = Options(**given)
         self._applying: Run | None = None
@@ -112,6 +114,8 @@ class _Session:
         async with connected(*self._cluster, clock) as api:
             target = Target(api, clock, self._options, show)
             self._mode = self._mode or await target.mode()
+            if self.has_asked and not self._is_mode_given:
+                await target.check_mode(self._mode)
             run = Run(target, self._plan, self._mode)
             if not is_preview:
                 self._applying = run

@@ -5,7 +5,9 @@ Must not: choose other nodes or instance types than the plan names.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from math import inf
 
 import msgspec
@@ -17,19 +19,23 @@ from unmoor.lifecycle.planning.document import Plan, Replacement
 from unmoor.model import resources
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, DisruptionSpec
 from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
+from unmoor.model.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
-from unmoor.policy import brakes, methods, second_thoughts
+from unmoor.policy import brakes, methods, pods, protection, rolling, second_thoughts
 from unmoor.policy.command import Candidate, Command
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Removal
+from unmoor.policy.simulation import Outcome
 from unmoor.policy.verdict import Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
 """The API server cuts ``generateName`` to this length."""
+_SUFFIXES = {"StatefulSet": "[0-9]+", "Job": "([0-9]+-)?[a-z0-9]+"}
 TRANSIENT = frozenset(
     {
         Reason.NOMINATED,
@@ -139,7 +145,7 @@ def confirmed(
         method=row.method,
         reason=planned.reason,
         nodes=tuple(one.identity for one in going),
-        plan=_placed(look, going, planned.replacements),
+        plan=_placed(look, row, going, planned.replacements),
         saving_usd_per_h=planned.saving_per_hour if is_whole else None,
     )
     written = msgspec.convert(commitment.commit(view, command, moment).body, Disruption)
@@ -150,6 +156,24 @@ def confirmed(
     return command
 
 
+def objection(node: Node, machine: Machine, view: View, moment: Moment) -> str:
+    """Return why the drain of a confirmed node must stop, else "". ``view``: it and its pods."""
+    if (now := view.node(node.name)) is None:
+        return ""
+    if now.uid != node.uid:
+        return f"node {node.name} was recreated"
+    if not now.is_cordoned:
+        return f"somebody has uncordoned node {node.name}"
+    if annotation := protection.of_node(now, machine):
+        return f"node {node.name} is now protected by {annotation}"
+    patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
+    for pod in pods.blocking(view.pods_on(node.name), moment, patience):
+        found = protection.of_pod(pod, moment, machine.converted_from)
+        if found and not pod.is_deleting:
+            return f"pod {pod.namespace}/{pod.name} is now protected by {found.annotation}"
+    return ""
+
+
 def _refuse(verdicts: Sequence[Verdict]) -> None:
     if verdicts:
         said = (f"node {one.subject.name}: {one.message}" for one in verdicts)
@@ -157,7 +181,6 @@ def _refuse(verdicts: Sequence[Verdict]) -> None:
 
 
 def _unplanned_pods(plan: Plan, number: int, going: Sequence[Candidate]) -> Iterator[str]:
-    """A recreated pod has a new name, which begins with that of its controller as the old did."""
     so_far = plan.commands[: number + 1]
     removed = {name for one in so_far for name in one.nodes}
     listed = {move.pod for one in so_far for move in one.moves}
@@ -169,21 +192,38 @@ def _unplanned_pods(plan: Plan, number: int, going: Sequence[Candidate]) -> Iter
         if not pod.is_fixed
     }
     for pod in (pod for one in going for pod in one.pods if not pod.is_deleting):
-        if (name := "/".join(pod.key)) in listed:
-            continue
-        owner = pod.metadata.controller
-        prefix = owner and f"{pod.namespace}/" + f"{owner.name}-"[:GENERATE_NAME_CHARS]
-        if not prefix or not any(one.startswith(prefix) for one in listed):
+        if (name := "/".join(pod.key)) not in listed and not _has_sibling(pod, listed):
             yield f"node {pod.node_name} now runs pod {name}, whose workload the plan does not move"
 
 
-def _placed(look: Look, going: Sequence[Candidate], planned: Sequence[Replacement]) -> Placement:
+def _has_sibling(pod: Pod, listed: set[str]) -> bool:
+    """A recreated pod has a new name: as the old one, its controller's name and one suffix."""
+    if (owner := pod.metadata.controller) is None:
+        return False
+    prefix = f"{pod.namespace}/" + f"{owner.name}-"[:GENERATE_NAME_CHARS]
+    sibling = re.compile(re.escape(prefix) + _SUFFIXES.get(owner.kind, "[a-z0-9]+"))
+    return any(map(sibling.fullmatch, listed))
+
+
+def _placed(
+    look: Look, row: methods.Row, going: Sequence[Candidate], planned: Sequence[Replacement]
+) -> Placement:
     if not planned and not any(one.pods for one in going):
         return Placement()
     assert look.simulation is not None, "a survey knows the instance types"
-    outcome = look.simulation.without([one.node.name for one in going])
+    nodes = [one.node.name for one in going]
+    outcome = look.simulation.without(nodes)
     if not outcome.is_possible:
         raise Refusal(f"not all pods would find a place: {outcome.why_not}")
+    if row.is_roll:
+        with suppress(Refusal):  # the method, too, falls back on the plain outcome
+            return _as_planned(
+                rolling.steered(look, row.method, row.wants, nodes, outcome), planned
+            )
+    return _as_planned(outcome, planned)
+
+
+def _as_planned(outcome: Outcome, planned: Sequence[Replacement]) -> Placement:
     if len(outcome.machines) != len(planned):
         needs = counted(len(outcome.machines), "new machine")
         raise Refusal(f"its pods now need {needs}, and the plan has {len(planned)}")
@@ -193,10 +233,13 @@ def _placed(look: Look, going: Sequence[Candidate], planned: Sequence[Replacemen
             raise Refusal(f"{one.name} would now be of provisioner {needed.provisioner}")
         if unfit := set(one.instance_types) - set(needed.instance_types):
             raise Refusal(f"{one.name} may be of type {min(unfit)}, which is no choice any more")
+        required = Requirements.from_api(one.requirements)
+        if conflict := required.first_conflict(needed.requirements):
+            raise Refusal(f"{one.name} does not suit its provisioner or pods any more: {conflict}")
         machines.append(
             replace(
                 needed,
-                requirements=Requirements.from_api(one.requirements),
+                requirements=required.intersection(needed.requirements),
                 instance_types=one.instance_types,
                 requests=resources.parse_resources(one.requests),
                 price_usd_per_h=one.price_per_hour,
