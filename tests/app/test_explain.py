@@ -143,7 +143,7 @@ async def test_a_live_cluster_is_only_listed_as_the_reader_role_allows(tmp_path:
     async with loopback.cluster(tmp_path) as cluster:
         await cluster.node("a")
 
-        for call in ("explain node/a", "check", "history"):
+        for call in ("plan", "plan --delete node/a", "explain node/a", "check", "history", "dump"):
             await asyncio.to_thread(run, f"{call} --kubeconfig {cluster.kubeconfig}", None)
 
         assert {one.verb for one in cluster.asked} == {"list"}

@@ -53,6 +53,19 @@ def test_commands_follow_each_other_until_nothing_pays() -> None:
     assert 0 < plan.bound.price_per_hour <= 0.1
 
 
+@pytest.mark.parametrize("slots", [0, 1, 2])
+def test_r01_r03_as_many_pods_move_as_there_is_room_for(slots: int) -> None:
+    full = [(*node(f"n{at}", SMALL), pod(f"app{at}-1", f"n{at}", "1500m")) for at in range(10)]
+    kept = {names.DO_NOT_CONSOLIDATE: "true"}
+    free = [node(f"free{at}", SMALL, annotations=kept) for at in range(slots)]
+    plan = planned(*full, *free, types=(SMALL,))
+
+    assert sum(map(len, going(plan))) == slots
+    assert sorted(move.to for one in plan.commands for move in one.moves) == [
+        f"free{at}" for at in range(slots)
+    ]
+
+
 def test_the_view_is_left_as_it_was() -> None:
     asked = look(*OVERSIZED)
     before = [asked.view.sorted(kind) for kind in kinds.KINDS.values()]

@@ -12,6 +12,7 @@ from unmoor.policy.methods import METHODS
 
 
 def test_the_first_command_is_the_planned_one(tmp_path: Path) -> None:
+    """Report R05: a dry run says what the real run does."""
     met = set()
     for seed in range(8):
         trial = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False)

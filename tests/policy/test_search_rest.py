@@ -38,13 +38,13 @@ def going_after(placed: int, *more: Any, **given: Any) -> list[str]:
         (10**6, 300, True),
     ],
 )
-def test_it_rests_in_proportion_to_its_work(
+def test_t209_it_rests_in_proportion_to_its_work(
     placed: int, after_s: int, *, is_searched: bool
 ) -> None:
     assert going_after(placed, after_s=after_s) == (["a", "b"] if is_searched else [])
 
 
-def test_other_terms_end_the_rest() -> None:
+def test_t194_other_terms_end_the_rest() -> None:
     assert going_after(8_000, settings=Settings(least_saving=0.01)) == ["a", "b"]
     assert going_after(8_000, consolidated(weight=3)) == ["a", "b"]
 
