@@ -251,7 +251,7 @@ def test_a_replacement_takes_a_controller(tmp_path: Path) -> None:
     play(tmp_path, Mode.DIRECT, story, DEAR)
 
 
-def test_a_termination_is_only_waited_for(tmp_path: Path) -> None:
+def test_a_termination_is_refused(tmp_path: Path) -> None:
     async def story(stage: Stage) -> None:
         (one,) = stage.plan.commands
         stage.plan = replace(stage.plan, commands=(replace(one, method="termination"),))

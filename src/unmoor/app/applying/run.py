@@ -27,7 +27,6 @@ from unmoor.model.node import Node
 from unmoor.model.wording import named
 from unmoor.policy import settling
 from unmoor.policy.command import Command
-from unmoor.policy.verdict import Method
 from unmoor.runtime.ports import PortError
 
 PATIENCE_S = 90.0
@@ -105,8 +104,6 @@ class Run:
                 )
             return
         for planned, result in zip(self._plan.commands, self.results, strict=True):
-            if planned.method == Method.TERMINATION:
-                continue
             if planned.replacements:
                 result.notes.append(f"apply stops here: {NEEDS_CONTROLLER}")
                 return
@@ -200,13 +197,10 @@ class Run:
             if self.mode is Mode.DIRECT:
                 raise Refusal(f"disruption/{running[0]} is unfinished: start unmoor to finish it")
             return f"disruption/{running[0]}"
-        is_only_awaited = self._plan.commands[number].method == Method.TERMINATION
         for node in nodes:
-            if is_only_awaited and not (node.is_deleting or node.disruption):
-                raise Refusal(f"node {node.name} was being removed, and is not any more")
             # Without its controller a drained Node stays for its finalizer.
             is_busy = self.mode is Mode.CONTROLLER or direct.has_workload(view.pods_on(node.name))
-            if is_only_awaited or (node.is_deleting and is_busy):
+            if node.is_deleting and is_busy:
                 return f"node {node.name} to be gone"
         return ""
 
