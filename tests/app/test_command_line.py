@@ -67,7 +67,7 @@ def test_every_command_shows_an_example_and_takes_an_output(command: tuple[str, 
 
     assert code == 0
     assert f"Examples:\n  unmoor {' '.join(command)}" in out
-    assert "--output [text|json]" in out
+    assert f"--output [text|json{'|html' if command == ('plan',) else ''}]" in out
     assert "Exit codes: 0 it held; 1 it did not hold or failed; 2 the call itself" in out
 
 

@@ -31,7 +31,7 @@ def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int)
     assert (found.run, found.run_price) == (found.planned, found.planned_price)
 
 
-# Seed 2 holds, but takes most of a minute: a pod that tolerates every taint is evicted on and on.
+# Seed 2 holds, but takes most of a minute: the simulated cluster deletes one pod on and on.
 @pytest.mark.parametrize("seed", _seeds(range(3, 16), {6: "another node goes last: 6.8 % above"}))
 def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare()

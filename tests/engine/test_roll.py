@@ -159,3 +159,12 @@ def test_of_another_store_nobody_knows_what_has_changed() -> None:
 
     assert roll.follow(last, State(node("b")).store.freeze(), (), NOBODY) is None
     assert roll.sources == before
+
+
+def test_t175_the_node_of_a_deleted_machine_is_no_place() -> None:
+    state, scenery = State(machine("m-a", deleted_at=builders.NOW), machine("m-b")), Scenery()
+    scenery.scene_of(state.store.freeze(), TYPES)
+    for name in "ab":
+        state.hear(node(name))
+
+    assert [one.name for one in scenery.scene_of(state.store.freeze(), TYPES).places] == ["b"]
