@@ -23,7 +23,8 @@ HEAD = """\
 # Performance
 
 unmoor is designed for 5,000 nodes and 150,000 pods. This page says what that costs, with goals, as
-measured on one machine. `make bench` measures again (twenty-five minutes of processor time, 2 GB
+dated below each table; times of different days are of different machines, and do not compare.
+`make bench` measures again (about an hour of processor time, 2 GB
 of memory), `make bench BENCH="sync watch"` some of it, and `make performance` writes this page from
 what was measured last.
 
@@ -95,6 +96,7 @@ MAIN = (
         "unmoor's processor time for a minute, then",
         "unmoor while ten pods a second come, a minute",
     ),
+    ("planning", "until the first command", "the first command of a plan for 5,000 nodes"),
     (
         "engine-growth",
         "exponent of a simulation",
@@ -150,7 +152,8 @@ WHY = {
         "nearly every workload is met for a first time"
     ),
     ("consolidation", "the same after 1 % of the pods have changed"): (
-        "what was answered before is not known to hold after a change, so nearly all is asked anew"
+        "an answer is kept only where its witness proves it unchanged, and pods that move shift "
+        "about half of the first-fit placements; every node is also judged by every method"
     ),
     ("consolidation", "the search for several nodes"): (
         "a set of a thousand nodes has thousands of pods, placed one by one for each set tried"
@@ -161,6 +164,21 @@ WHY = {
     ("living", "1,000 nodes, our way: times the bound after 10"): _BOUND,
     ("living", "300 nodes, our way: moves per USD/h saved"): _PEER_MOVES,
     ("living", "1,000 nodes, our way: moves per USD/h saved"): _PEER_MOVES,
+    ("living", "Karpenter's cluster, our way: price after 20 minutes"): (
+        "the rest of the saving takes replacements that move the same workloads again, which "
+        "`unmoor.movedWorkloadRespect` delays by half an hour; its rows show that switched off"
+    ),
+    ("living", "Karpenter's cluster, our way: unplanned machines"): (
+        "the plan fills 99 % of the cpu that stays, so another placement by the scheduler may "
+        "leave a pod without room; this machine was not traced"
+    ),
+    ("planning", "explain a node whose pods are placed"): (
+        "the engine first indexes every pod of the cluster, twice where some are pending"
+    ),
+    ("planning", "all of `unmoor plan` at 300 nodes"): (
+        "each command takes a search for several nodes, each blocker a plan of its own, and the "
+        "bound a linear program"
+    ),
     ("engine-changed", "both"): (
         "these changes touch every fourth node, and who came and went there is found by comparing "
         "all its pods, twice: for the place and for its row"
