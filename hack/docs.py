@@ -12,10 +12,7 @@ import difflib
 import importlib
 import inspect
 import itertools
-import re
 import sys
-import tomllib
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -35,7 +32,8 @@ from unmoor.sim.stored import STORED
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]  # as a script we are not the package that the tests import
 
-from hack import drawn_plan, drift, kinds, picture, plan_schema, reasons  # noqa: E402
+from hack import cases, drawn_plan, drift, kinds, picture, plan_schema, reasons  # noqa: E402
+from hack.markup import code, plain, table  # noqa: E402
 
 SRC = ROOT / "src/unmoor"
 DIFF_LINES_SHOWN = 12
@@ -60,23 +58,6 @@ def made(path: str, title: str, source: str, lines: Callable[[], Iterable[str]])
         return "\n".join((*head, *lines())).rstrip() + "\n"
 
     return Page(path, text)
-
-
-def table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
-    yield ""
-    for cells in (head, tuple("---" for _ in head), *rows):
-        yield "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
-
-
-def plain(text: str | None) -> str:
-    """A docstring as Markdown on one line."""
-    joined = " ".join((text or "").split())
-    joined = re.sub(r":\w+:``?~?([^`]+)``?", r"`\1`", joined)
-    return re.sub(r":\w+:`~?([^`]+)`", r"`\1`", joined).replace("``", "`")
-
-
-def code(text: str) -> str:
-    return f"`{text}`" if text else ""
 
 
 GROUPS = (
@@ -284,42 +265,6 @@ def metrics_lines() -> Iterator[str]:
         )
 
 
-LISTED = (
-    ("sentences", "sentence", "What the pages say", ("line", "what it says")),
-    ("reports", "failure", "What fails", ("spec", "what fails", "what becomes of it")),
-    ("reports", "report", "Bug reports", ("#", "report", "what is right")),
-)
-
-
-def cases_lines() -> Iterator[str]:
-    """Test cases of Karpenter v0.30 (T) and of today's (V) for what is built so far, in our words:
-    a test here, or left out with a code and a reason. R-numbers are [rulings](rulings.md).
-    """
-    cases = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
-    status = [one["status"].partition(" ")[0].partition(":") for one in cases]
-    left_out = [name for kind, _, name in status if kind == "excluded"]
-    run = len(cases) - len(left_out)
-    yield from ("", f"**{run} of {len(cases)} run: {100 * run / max(len(cases), 1):.0f} %.**")
-    yield from (f"- {count} {code(name)}" for name, count in sorted(Counter(left_out).items()))
-    yield from table(
-        ("case", "what it says", "here"),
-        ((one["id"], plain(one["summary"]), where(one["status"])) for one in cases),
-    )
-    for file, kind, title, head in LISTED:
-        listed = tomllib.loads((ROOT / f"tests/{file}.toml").read_text())[kind]
-        yield from ("", f"## {title}")
-        rows = [tuple(one.values()) for one in listed]
-        yield from table((*head, "here"), ((*map(plain, row[:-1]), where(row[-1])) for row in rows))
-
-
-def where(status: str) -> str:
-    if not status.startswith("test:"):
-        name, _, why = status.removeprefix("excluded:").partition(" ")
-        return f"left out, {code(name)}" + (f": {plain(why)}" if why else "")
-    path, _, test = status.removeprefix("test:").partition("::")
-    return f"[`{test}`](../{path})"
-
-
 def cli_lines() -> Iterator[str]:
     """What `--help` prints."""
     main: click.Command = importlib.import_module("unmoor.app.cli").main
@@ -352,7 +297,7 @@ PAGES = (
     Page("docs/reference/plan.schema.json", plan_schema.text),
     Page("docs/demo.svg", picture.demo),
     Page("docs/engine.svg", drawn_plan.worked),
-    made("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases_lines),
+    made("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases.lines),
     *(
         made(f"docs/reference/{name}", title, f"src/unmoor/{source}", lines)
         for name, title, source, lines in (

@@ -13,12 +13,11 @@ import msgspec
 from unmoor.app.replay.world import Restored
 from unmoor.app.survey import Survey, from_files
 from unmoor.engine.wish import Wish
-from unmoor.lifecycle.commitment import key_of
 from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model import kinds
-from unmoor.model.base import Key
+from unmoor.model.base import Key, key_of
 from unmoor.model.disruption import Disruption
 from unmoor.model.instance import price_at
 from unmoor.model.moment import rfc3339

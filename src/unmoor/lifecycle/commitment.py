@@ -22,7 +22,7 @@ from unmoor.engine.scene import machine_of_site
 from unmoor.lifecycle import new_machine
 from unmoor.lifecycle.effects import Create, Fact
 from unmoor.model import names, resources
-from unmoor.model.base import Key, Ref
+from unmoor.model.base import Ref, key_of
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionSpec, Replacement
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
 from unmoor.model.moment import Moment
@@ -146,12 +146,6 @@ def planned(command: Disruption, replacement: Replacement) -> NewMachine:
         price_usd_per_h=_amount(price),
         price_book=replacement.price_book,
     )
-
-
-def key_of(pod: str) -> Key:
-    """Return the key of a pod that is written as ``namespace/name``."""
-    namespace, _, name = pod.partition("/")
-    return namespace, name
 
 
 def _written(one: NewMachine, name: str) -> Replacement:

@@ -32,7 +32,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
 from unmoor.policy import pods as standing
-from unmoor.policy.drain import Plan, about_budgets, is_exhausted
+from unmoor.policy.drain import Plan, about_budgets, is_held
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 ASKED_MAX = 1_000
@@ -353,15 +353,10 @@ def held_back(
             continue
         is_full = answer.problem.kind is ProblemKind.TOO_MANY_REQUESTS
         budgets = budgets_of[pod.uid]
-        if pod.uid in again and is_full and not _is_held(pod, budgets):
+        if pod.uid in again and is_full and not is_held(pod, budgets):
             continue
         verdicts.append(_held(node, pod, answer.problem, budgets, method))
     return tuple(verdicts)
-
-
-def _is_held(pod: Pod, budgets: tuple[PodDisruptionBudget, ...]) -> bool:
-    """As far as the budgets say now: two at once never let a pod go (E01)."""
-    return len(budgets) > 1 or any(is_exhausted(budget, pod) for budget in budgets)
 
 
 def _held(
@@ -374,7 +369,7 @@ def _held(
     """On the real node, and on the pod (spec 5.3's pseudo-node is not copied)."""
     if len(budgets) > 1:
         reason, message = Reason.TWO_BUDGETS, about_budgets(pod, budgets)
-    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and _is_held(pod, budgets):
+    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_held(pod, budgets):
         reason, message = Reason.BUDGET, about_budgets(pod, budgets)
     else:
         reason = Reason.EVICTION_REFUSED

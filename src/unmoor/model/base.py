@@ -165,6 +165,12 @@ Key: TypeAlias = tuple[str, str]
 """(namespace, name)."""
 
 
+def key_of(text: str) -> Key:
+    """Return the key of an object that is written as ``namespace/name``."""
+    namespace, _, name = text.partition("/")
+    return namespace, name
+
+
 class Ref(msgspec.Struct, frozen=True, order=True, gc=False):
     """Which object: enough to find it, and with ``uid`` enough to be sure it is still the same.
 

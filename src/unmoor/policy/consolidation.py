@@ -27,11 +27,9 @@ from unmoor.policy import (
     budgets,
     candidates,
     disruption_cost,
-    failed_launches,
     multi_node,
     nomination,
     protection,
-    second_thoughts,
     stalls,
 )
 from unmoor.policy.command import (
@@ -46,6 +44,7 @@ from unmoor.policy.command import (
 )
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Refused, Removal, no_place, price_at, price_of, removal_of
+from unmoor.policy.second_thoughts import backed_off
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
@@ -90,7 +89,7 @@ def propose(look: Look) -> Proposal:
         if single.command is None:
             return single
     several = stalls.together((*empty, *filled), look.roster.budgets_over)
-    removal = multi_node.find(look, several, lambda one: _backed_off(look, one) is None)
+    removal = multi_node.find(look, several, lambda one: backed_off(look, one, METHOD) is None)
     if removal is not None:
         return _proposed(found, removal, _words(removal))
     return _one_by_one(look, every, (*empties, *others))
@@ -115,7 +114,7 @@ def _chosen(look: Look, nodes: Sequence[Candidate]) -> Removal | Refused:
     found = removal_of(look, nodes)
     if isinstance(found, Refused):
         return found
-    return _backed_off(look, found) or found
+    return backed_off(look, found, METHOD) or found
 
 
 def reason_of(one: Candidate) -> str:
@@ -243,7 +242,3 @@ def _told(candidate: Candidate, why: Refused) -> Verdict:
         also_on=(ref_of(candidate.machine),),
         evidence={"machine": candidate.machine.name},
     )
-
-
-def _backed_off(look: Look, removal: Removal) -> Refused | None:
-    return failed_launches.about(look, removal) or second_thoughts.about(look, removal, METHOD)

@@ -17,7 +17,10 @@ from unmoor.policy.graceful import Way
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-WAY = Way(Method.EXPIRATION, MACHINE_EXPIRED, names.MARK_EXPIRED, budgets.EXPIRED)
+WAY = Way(
+    Method.EXPIRATION, MACHINE_EXPIRED, names.MARK_EXPIRED, budgets.EXPIRED, is_oldest_first=True
+)
+"""Many expire in the same second after a restart, a shortened TTL, or in a plan for later."""
 
 
 def propose(look: Look) -> Proposal:

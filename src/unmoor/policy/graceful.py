@@ -15,26 +15,31 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.kinds import ref_of
-from unmoor.model.machine import MACHINE_EXPIRED, Machine
+from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.wording import counted
-from unmoor.policy import allowance, candidates, failed_launches, rolling, second_thoughts
+from unmoor.policy import allowance, candidates, rolling
 from unmoor.policy.candidates import BLOCKED
 from unmoor.policy.command import Candidate, Found, Judged, Proposal, proposal, refused
 from unmoor.policy.look import Look
-from unmoor.policy.removal import Refused, Removal
+from unmoor.policy.removal import Removal
+from unmoor.policy.second_thoughts import backed_off
 from unmoor.policy.simulation import Outcome
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class Way(msgspec.Struct, frozen=True):
-    """What differs: the condition that is the clock, the node's mark, and the budgets' name."""
+    """What differs: the condition that is the clock, the node's mark, and the budgets' name.
+
+    ``is_oldest_first``: age decides between machines that got the condition in the same second.
+    """
 
     method: Method
     condition: str
     mark: str
     budget: str
+    is_oldest_first: bool = False
 
 
 def others_mark(candidate: Candidate, way: Way) -> Verdict | None:
@@ -53,7 +58,7 @@ def propose(
     look: Look, way: Way, wants: candidates.Wants, found: Found, why: Mapping[str, str]
 ) -> Proposal:
     """Return the next command. ``why``: of each node by uid, what the command says."""
-    ordered = sorted(found.candidates, key=lambda one: order(one.node, one.machine, way.condition))
+    ordered = sorted(found.candidates, key=lambda one: order(one.node, one.machine, way))
     empties = [one for one in ordered if not one.pods]
     found, empty = allowance.within(look, found, empties, way.budget)
     if empty:
@@ -69,22 +74,21 @@ def propose(
             refusals[one.node.uid] = refused(one, way.method, Reason.TYPES_UNKNOWN, message)
             continue
         outcome = look.simulation.without([one.node.name])
-        if outcome.is_possible and (waits := _backed_off(look, way, one, outcome)):
+        if outcome.is_possible and (waits := backed_off(look, _removal(one, outcome), way.method)):
             message = f"{way.method} is blocked: {waits.message}"
             refusals[one.node.uid] = _told(one, way.method, waits.reason, message)
             continue
         if outcome.is_possible:
             steered = rolling.steered(look, way.method, wants, [one.node.name], outcome)
-            outcome = outcome if _backed_off(look, way, one, steered) else steered
+            outcome = outcome if backed_off(look, _removal(one, steered), way.method) else steered
             reason = f"{why[one.node.uid]}; {_what_it_takes(one, len(outcome.machines))}"
             return proposal(_without(found, refusals), [one], reason, outcome.plan)
         refusals[one.node.uid] = _no_place(one, way, look.why_not(outcome))
     return proposal(_without(found, refusals), (), "")
 
 
-def _backed_off(look: Look, way: Way, candidate: Candidate, outcome: Outcome) -> Refused | None:
-    removal = Removal((candidate,), outcome.plan, None, None)
-    return failed_launches.about(look, removal) or second_thoughts.about(look, removal, way.method)
+def _removal(candidate: Candidate, outcome: Outcome) -> Removal:
+    return Removal((candidate,), outcome.plan, None, None)
 
 
 def _hopeless(look: Look, way: Way, allowed: Sequence[Candidate]) -> dict[str, Verdict]:
@@ -112,14 +116,10 @@ def age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
     return None if since is None else round(moment.since_s(since))
 
 
-def order(node: Node, machine: Machine | None, condition: str) -> tuple[float, float, str]:
-    """Return a sort key: the one that has had the condition longest first (T050, T062).
-
-    Of those marked as expired in the same second (after a restart, a shortened TTL, or in a plan
-    for a later time), the oldest comes first.
-    """
-    since = None if machine is None else machine.since(condition)
-    born = (machine or node).metadata.creation_timestamp if condition == MACHINE_EXPIRED else None
+def order(node: Node, machine: Machine | None, way: Way) -> tuple[float, float, str]:
+    """Return a sort key: the one that has had the condition longest first (T050, T062)."""
+    since = None if machine is None else machine.since(way.condition)
+    born = (machine or node).metadata.creation_timestamp if way.is_oldest_first else None
     since_s, born_s = (float("inf") if one is None else one.timestamp() for one in (since, born))
     return since_s, born_s, node.name
 

@@ -33,6 +33,7 @@ from unmoor.policy import (
 )
 from unmoor.policy.candidates import Wants
 from unmoor.policy.command import Candidate, Command, Judged, Proposal, refused
+from unmoor.policy.graceful import Way
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -58,7 +59,7 @@ class Row(msgspec.Struct, frozen=True):
     both on fresh state; that the pods still fit is looked at anyway. ``pays`` looks once more when
     replacements are up and some nodes have been left out. ``quiet_s``: from the cordon to the first
     of these looks, at least. ``is_for_price``: what it replaces does not come back so soon.
-    ``rolls_by``: where nodes go one by one, the Machine condition whose age gives their order.
+    ``rolls_by``: where nodes go one by one, what gives their order.
     """
 
     method: Method
@@ -69,12 +70,12 @@ class Row(msgspec.Struct, frozen=True):
     pays: Holds | None = None
     quiet_s: Callable[[Cadence], float] = _quiet_s
     is_for_price: bool = False
-    rolls_by: str = ""
+    rolls_by: Way | None = None
 
     @property
     def is_roll(self) -> bool:
         """It renews nodes whatever that costs, which a plan shows as a roll."""
-        return bool(self.rolls_by)
+        return self.rolls_by is not None
 
 
 METHODS: tuple[Row, ...] = (
@@ -83,14 +84,14 @@ METHODS: tuple[Row, ...] = (
         expiration.propose,
         expiration.wants,
         lambda _: budgets.EXPIRED,
-        rolls_by=expiration.WAY.condition,
+        rolls_by=expiration.WAY,
     ),
     Row(
         Method.DRIFT,
         drift.propose,
         drift.wants,
         lambda _: budgets.DRIFTED,
-        rolls_by=drift.WAY.condition,
+        rolls_by=drift.WAY,
     ),
     Row(Method.EMPTINESS, emptiness.propose, emptiness.wants, lambda _: budgets.EMPTY),
     Row(

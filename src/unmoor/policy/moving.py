@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable
 import msgspec
 
 from unmoor.engine.scene import Scene, machine_of_site
-from unmoor.model.base import Key
+from unmoor.model.base import Key, key_of
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
 from unmoor.model.pod import Pod
@@ -45,8 +45,7 @@ def _of(view: View, command: Disruption) -> Iterable[Moving]:
     nodes = {one.name: one.uid for one in command.nodes}
     for one in command.spec.replacements:
         for written in command.spec.moves.get(f"{PLACE}{one.name}", ()):
-            namespace, _, name = written.partition("/")
-            pod = view.get(PODS, name, namespace)
+            pod = view.all(PODS).get(key_of(written))
             # Of a node that goes already, it is one of those that need a place anyway.
             if pod is not None and _is_on(view, pod, nodes):
                 yield Moving(pod, one.name)
@@ -87,12 +86,12 @@ def promised(view: View, scene: Scene, moving: Iterable[Moving]) -> dict[Key, st
 
 def recorded(view: View, command: Disruption) -> dict[Key, str]:
     """Return the node that a command has written down for each pod, where there is one by now."""
-    nodes, found = {name for _, name in view.all(NODES)}, {}
+    nodes, found = {name for _, name in view.all(NODES)}, dict[Key, str]()
     for place, pods in command.spec.moves.items():
         name = place.partition("/")[2]
         node = _node_of(view, name, nodes) if place.startswith(PLACE) else name
-        for namespace, _, pod in (one.partition("/") for one in pods if node in nodes):
-            found[namespace, pod] = node
+        if node in nodes:
+            found |= dict.fromkeys(map(key_of, pods), node)
     return found
 
 

@@ -18,10 +18,15 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import rfc3339
 from unmoor.model.wording import counted
-from unmoor.policy import backoff
+from unmoor.policy import backoff, failed_launches
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.verdict import Method, Reason
+
+
+def backed_off(look: Look, removal: Removal, method: Method) -> Refused | None:
+    """Say why this choice waits, for failed launches or an earlier withdrawal; None for neither."""
+    return failed_launches.about(look, removal) or about(look, removal, method)
 
 
 def about(look: Look, removal: Removal, method: Method) -> Refused | None:

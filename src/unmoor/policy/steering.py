@@ -45,16 +45,17 @@ def soon(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
     found: dict[str, Node] = {}
     look = Look(view, moment)
     for row in methods.METHODS:
-        for node in _in_roll(look, row) if row.is_roll else _likely(look, row, going, kept_out):
+        way = row.rolls_by
+        for node in _in_roll(look, row, way) if way else _likely(look, row, going, kept_out):
             if not node.is_cordoned and node.name not in going:
                 found.setdefault(node.name, node)
     return tuple(found.values())[:NODES_MOST]
 
 
-def _in_roll(look: Look, row: Row) -> list[Node]:
+def _in_roll(look: Look, row: Row, way: graceful.Way) -> list[Node]:
     """In the order in which they will go."""
     due = rolling.due(look, row.method, row.wants)
-    return sorted(due, key=lambda one: graceful.order(one, look.view.machine_of(one), row.rolls_by))
+    return sorted(due, key=lambda one: graceful.order(one, look.view.machine_of(one), way))
 
 
 def _likely(look: Look, row: Row, going: set[str], kept_out: set[str]) -> list[Node]:

@@ -1,0 +1,21 @@
+"""Markdown for the generated pages."""
+
+import re
+from collections.abc import Iterable, Iterator
+
+
+def table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
+    yield ""
+    for cells in (head, tuple("---" for _ in head), *rows):
+        yield "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
+
+
+def plain(text: str | None) -> str:
+    """A docstring as Markdown on one line."""
+    joined = " ".join((text or "").split())
+    joined = re.sub(r":\w+:``?~?([^`]+)``?", r"`\1`", joined)
+    return re.sub(r":\w+:`~?([^`]+)`", r"`\1`", joined).replace("``", "`")
+
+
+def code(text: str) -> str:
+    return f"`{text}`" if text else ""
