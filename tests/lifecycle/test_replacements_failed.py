@@ -31,6 +31,7 @@ from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
 from unmoor.model.provisioner import Limits
 from unmoor.model.requirement import NodeSelectorRequirement
+from unmoor.model.settings import Settings
 from unmoor.policy.provisionable import Wanting
 from unmoor.policy.verdict import Reason
 
@@ -211,3 +212,18 @@ def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
 
     assert len(world.names("Machine")) == 1
     assert [one.remaining for one in scene.templates] == [{"cpu": 40_000 - 31_900 - 4_000}]
+
+
+def test_a_replacement_beyond_a_limit_is_backed_off_and_does_not_brake() -> None:
+    world = underused(settings=Settings(failed_commands_most=1))
+    world.fails = is_of_machines
+    world.run(*ROWS, for_s=QUIET_S + 2)
+    world.change(world.view.provisioner("default"), spec__limits=Limits(resources={"cpu": "1"}))
+    world.run(*ROWS, for_s=15)
+    assert first_command(world).was_over_limits
+
+    world.change(world.view.provisioner("default"), spec__limits=None)
+    world.run(*ROWS, for_s=15)
+    assert is_free(world)
+    world.run(*ROWS, for_s=60)
+    assert len(world.names("Disruption")) == 2

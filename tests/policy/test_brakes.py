@@ -97,6 +97,16 @@ def test_one_command_after_the_other_fails(failed: str, most: int, *, is_braked:
         assert f"at last {last}: no capacity; once that is mended, kubectl delete" in found[0]
 
 
+@pytest.mark.parametrize(("most", "is_braked"), [(2, True), (3, False)])
+def test_a_limit_neither_counts_nor_ends_a_series(most: int, *, is_braked: bool) -> None:
+    first, second, third = (over(number, failed=True) for number in range(3))
+    second = builders.changed(second, status__left_out={"a": LeftOut(LeftOutReason.LIMIT_EXCEEDED)})
+
+    assert (
+        bool(why(first, second, third, settings=Settings(failed_commands_most=most))) is is_braked
+    )
+
+
 def test_the_last_command_is_the_one_that_was_made_last() -> None:
     """The clock was wrong when the others ended."""
     failed = [over(9_999 + number, failed=True) for number in range(5)]

@@ -59,7 +59,14 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.replacements import Coming, Creating, Failed, Recording
 from unmoor.lifecycle.step import Step, join, spoken
-from unmoor.model.disruption import Actual, Disruption, DisruptionPhase, LeftOut, MovedOwner
+from unmoor.model.disruption import (
+    Actual,
+    Disruption,
+    DisruptionPhase,
+    LeftOut,
+    LeftOutReason,
+    MovedOwner,
+)
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
@@ -159,8 +166,8 @@ def _launch(
         case HeldBack(verdicts):
             waits = report.running(command, f"its replacements are ready: {verdicts[0].message}")
             return spoken(waits, wake_at=again)
-        case Failed(why):
-            return _fail(view, command, why, moment)
+        case Failed():
+            return _fail(view, command, phase, moment)
         case never:
             assert_never(never)
 
@@ -222,20 +229,23 @@ def _end_or_shrink(
             assert_never(never)
 
 
-def _all_out(command: Disruption, verdict: Verdict) -> dict[str, LeftOut]:
+def _all_out(
+    command: Disruption, verdict: Verdict, reason: LeftOutReason = LeftOutReason.REPLACEMENT_FAILED
+) -> dict[str, LeftOut]:
     """None of its nodes goes; their method leaves them alone for a while."""
-    return {node.name: report.unreplaced(verdict) for node in command.nodes}
+    return {node.name: report.unreplaced(verdict, reason) for node in command.nodes}
 
 
-def _fail(view: View, command: Disruption, why: dict[str, str], moment: Moment) -> Step[Memory]:
+def _fail(view: View, command: Disruption, failed: Failed, moment: Moment) -> Step[Memory]:
     """001: un-cordon the nodes, and restart."""
+    why = failed.why
     verdict = report.replacement_failed(command, why)
     patch = _write(
         command,
         DisruptionPhase.CANCELLED,
         moment,
         message=verdict.message,
-        left_out=_all_out(command, verdict),
+        left_out=_all_out(command, verdict, failed.reason),
         facts=(replacements.waited(command, moment), replacements.counted(command, len(why))),
     )
     again = moment.after(view.settings.cadence.deprovisioning_again_s)

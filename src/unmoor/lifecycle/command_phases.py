@@ -180,7 +180,7 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
         return Uncordoned(taken)
     staying = [node for node in nodes if not node.is_deleting]
     judged = [methods.judged_again(view, command, node, moment) for node in staying]
-    if refused := _refusals(judged):
+    if refused := _refusals(judged) or holding.stalled(view, command, _candidates(judged)):
         return LeavingOut(refused)  # R30
     if unmarked := _unmarked(staying, command):
         return _unless_refused(view, command, memory, Marking(unmarked), moment)
@@ -210,7 +210,7 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     limit_s = view.settings.cadence.replacement_limit_s
     is_late = _is_late(view, memory, moment)
     judged = [methods.judged_again(view, command, node, moment) for node in staying]
-    refused = _refusals(judged)
+    refused = _refusals(judged) or holding.stalled(view, command, _candidates(judged))
     # A budget that is exhausted now may not be when it matters.
     if lasting := refused if is_late else _refusals(judged, Reason.BUDGET):
         return LeavingOut(lasting)

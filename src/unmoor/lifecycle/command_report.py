@@ -52,9 +52,9 @@ def replacement_failed(command: Disruption, why: Mapping[str, str]) -> Verdict:
     return _about(command, Reason.REPLACEMENT_FAILED, message, event, is_warning=True)
 
 
-def unreplaced(verdict: Verdict) -> LeftOut:
-    """Write down why a node stays although machines were made in its stead."""
-    return LeftOut(reason=LeftOutReason.REPLACEMENT_FAILED, message=cut(verdict.message))
+def unreplaced(verdict: Verdict, reason: LeftOutReason) -> LeftOut:
+    """Write down why a node stays although machines were to come in its stead."""
+    return LeftOut(reason=reason, message=cut(verdict.message))
 
 
 def unsettled(command: Disruption, message: str) -> Verdict:

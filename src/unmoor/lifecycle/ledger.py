@@ -99,7 +99,8 @@ def beyond(view: View, moment: Moment) -> list[Disruption]:
     found: list[Disruption] = []
     for is_observed in (False, True):
         alike = [one for one in finished if one.spec.is_observed is is_observed]
-        last = alike[len(alike) - min(view.settings.failed_commands_most, len(alike)) :]
+        counted = [one for one in alike if not one.was_over_limits]
+        last = counted[::-1][: view.settings.failed_commands_most]
         braking = {one.name for one in last if one.has_failed}
         old = alike[: max(len(alike) - view.settings.kept_disruptions, 0)]
         found += [one for one in old if one.name not in braking and not _counts(view, one, moment)]

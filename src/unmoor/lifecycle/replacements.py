@@ -21,7 +21,7 @@ from unmoor.lifecycle.new_machine import Purpose
 from unmoor.lifecycle.refusals import Refused
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
-from unmoor.model.disruption import Disruption, Replacement
+from unmoor.model.disruption import Disruption, LeftOutReason, Replacement
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import LIVING_CONDITIONS, MACHINE_DRIFTED, Machine
 from unmoor.model.moment import Moment
@@ -39,9 +39,10 @@ TOLD_MAX = 20
 
 
 class Failed(msgspec.Struct, frozen=True):
-    """Some will not come: what is said of each, by name."""
+    """Some will not come: what is said of each, by name, and what the ledger calls it."""
 
     why: dict[str, str]
+    reason: LeftOutReason = LeftOutReason.REPLACEMENT_FAILED
 
 
 class Creating(msgspec.Struct, frozen=True):
@@ -78,7 +79,7 @@ def state_of(view: View, command: Disruption, moment: Moment) -> State:
         return Failed(failed)
     if new := tuple(one for one, machine in found if machine is None):
         over = on_order.over_limits(view, command, new)
-        return Failed(over) if over else Creating(new)
+        return Failed(over, LeftOutReason.LIMIT_EXCEEDED) if over else Creating(new)
     there = [machine for _, machine in found if machine is not None]
     if seen := tuple(one for one in there if one.name not in command.status.launched):
         return Recording(seen)

@@ -109,6 +109,11 @@ class LeftOutReason(StrEnum):
     """It was no candidate any more when it was looked at again."""
     REPLACEMENT_FAILED = "ReplacementFailed"
     """What was to replace it did not come up, or did not do; its method tries again later."""
+    LIMIT_EXCEEDED = "LimitExceeded"
+    """Its replacement would have exceeded a Provisioner's limits; its method tries again later."""
+
+
+_UNREPLACED = (LeftOutReason.REPLACEMENT_FAILED, LeftOutReason.LIMIT_EXCEEDED)
 
 
 class LeftOut(Struct):
@@ -193,7 +198,13 @@ class Disruption(Object):
         """It was given up because what was to replace its nodes did not come up."""
         reasons = {one.reason for one in self.status.left_out.values()}
         is_over = self.phase is DisruptionPhase.CANCELLED
-        return is_over and LeftOutReason.REPLACEMENT_FAILED in reasons
+        return is_over and not reasons.isdisjoint(_UNREPLACED)
+
+    @property
+    def was_over_limits(self) -> bool:
+        """It failed only because a Provisioner's limits left no room for a replacement."""
+        left_out = self.status.left_out.values()
+        return any(one.reason is LeftOutReason.LIMIT_EXCEEDED for one in left_out)
 
     @property
     def was_withdrawn(self) -> bool:
@@ -225,15 +236,13 @@ class Disruption(Object):
     @property
     def unreplaced(self) -> tuple[str, ...]:
         """Uids of the nodes whose replacement did not come up."""
-        return self._left_out_for(LeftOutReason.REPLACEMENT_FAILED)
+        return self._left_out_for(*_UNREPLACED)
 
     @property
     def left_alone(self) -> tuple[str, ...]:
         """Uids of the nodes that are left alone for a while, each for one of these reasons."""
         return self._left_out_for(
-            LeftOutReason.UNCORDONED,
-            LeftOutReason.WRITE_REFUSED,
-            LeftOutReason.REPLACEMENT_FAILED,
+            LeftOutReason.UNCORDONED, LeftOutReason.WRITE_REFUSED, *_UNREPLACED
         )
 
     def _left_out_for(self, *reasons: LeftOutReason) -> tuple[str, ...]:

@@ -73,10 +73,13 @@ def _not_ready(view: View) -> Iterator[str]:
 
 
 def _failing(view: View) -> Iterator[str]:
-    """It lasts until a person has taken one of them out of the ledger, or a command succeeds."""
+    """It lasts until a person has taken one of them out of the ledger, or a command succeeds.
+
+    A limit that holds is no fault: such a command neither adds to a series of failures nor ends it.
+    """
     most = view.settings.failed_commands_most
     begun = [one for one in view.sorted(DISRUPTIONS) if not one.spec.is_observed]
-    over = [one for one in begun if one.status.finished_at is not None]
+    over = [one for one in begun if one.status.finished_at and not one.was_over_limits]
     over.sort(key=lambda one: one.order)
     last = over[-most:] if most else []
     if most and len(last) == most and all(one.has_failed for one in last):

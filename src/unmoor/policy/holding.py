@@ -11,11 +11,13 @@ Must not: know any method.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import ref_of
+from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
-from unmoor.policy import methods, moving, rolling
+from unmoor.policy import drain, methods, moving, rolling, stalls
 from unmoor.policy.command import Candidate, refused
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Outcome
@@ -77,6 +79,19 @@ def too_many(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> tup
             f"pod {pod.namespace}/{pod.name} would find no place any more",
         )
         for one, pod in found
+    )
+
+
+def stalled(view: View, command: Disruption, nodes: Sequence[Candidate]) -> tuple[Verdict, ...]:
+    """Return those that must stay, as draining them with the others would never end (R69)."""
+    over = partial(drain.budgets_over, view)
+    going = {one.node.uid: one.pods for one in stalls.together(nodes, over)}
+    evicted = [pod for pods in going.values() for pod in pods]
+    return tuple(
+        refused(one, methods.method_of(command), Reason.BUDGET, stalls.about(budget))
+        for one in nodes
+        if one.node.uid not in going
+        for budget in stalls.stalling([*evicted, *one.pods], over)[:1]
     )
 
 

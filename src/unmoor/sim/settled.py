@@ -156,6 +156,7 @@ def _waits_for_a_person(truth: Truth) -> bool:
         ((command["metadata"]["creationTimestamp"], status["finishedAt"]), status)
         for command in truth.all("Disruption")
         if (status := command.get("status") or {}).get("finishedAt")
+        and "LimitExceeded" not in _reasons(status)
     ]
     over.sort(key=lambda one: one[0])
     last = [status for _, status in over[-most:]]
@@ -163,8 +164,11 @@ def _waits_for_a_person(truth: Truth) -> bool:
 
 
 def _has_failed(status: JSON) -> bool:
-    reasons = {one["reason"] for one in (status.get("leftOut") or {}).values()}
-    return status.get("phase") == "Cancelled" and "ReplacementFailed" in reasons
+    return status.get("phase") == "Cancelled" and "ReplacementFailed" in _reasons(status)
+
+
+def _reasons(status: JSON) -> set[str]:
+    return {one["reason"] for one in (status.get("leftOut") or {}).values()}
 
 
 def _pods_that_left_are_evicted(truth: Truth) -> Iterator[Unsettled]:

@@ -26,7 +26,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
-from unmoor.policy import brakes, methods, pods, protection, rolling, second_thoughts
+from unmoor.policy import brakes, holding, methods, pods, protection, rolling, second_thoughts
 from unmoor.policy.command import Candidate, Command
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Removal
@@ -135,7 +135,7 @@ def confirmed(
     judged = [methods.judged_again(view, draft, node, moment) for node in nodes]
     _refuse([said for one in judged if one.candidate is None for said in one.verdicts])
     going = tuple(one.candidate for one in judged if one.candidate is not None)
-    _refuse(methods.spent(view, draft, going, moment))
+    _refuse(methods.spent(view, draft, going, moment) or holding.stalled(view, draft, going))
     if strangers := list(_unplanned_pods(plan, number, going)):
         raise Refusal(*strangers)
     look = Look(view, moment, doubts=doubtful.doubts(view, {}, moment))
