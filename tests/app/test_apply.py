@@ -16,10 +16,11 @@ from msgspec.structs import replace
 from tests.app.small_dumps import budget, kept, node, pod, surveyed
 from unmoor.app.applying import plan_file
 from unmoor.app.applying.run import Result, Run
-from unmoor.app.applying.target import Mode, Target
+from unmoor.app.applying.target import Target
 from unmoor.app.cli.command import Failure
 from unmoor.app.replay.world import Restored
 from unmoor.app.survey import Options
+from unmoor.lifecycle.planning.applying import Mode
 from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.document import Plan
 from unmoor.lifecycle.planning.report import plan_of

@@ -3,5 +3,5 @@
 ``plan_file`` reads it and ``run`` goes through its commands, each of which is handed to a running
 unmoor (``submission``) or carried out from here (``direct``).
 
-Must not: decide whether a command still holds (``lifecycle.planning.assumptions``), or print.
+Must not: decide what comes next (``lifecycle.planning.applying``), or print.
 """

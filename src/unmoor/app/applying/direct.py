@@ -15,34 +15,22 @@ from unmoor.app.applying.target import Target
 from unmoor.app.cli.command import Failure
 from unmoor.app.draining import Change, Draining, Ports
 from unmoor.lifecycle import effects
-from unmoor.lifecycle.planning import assumptions
+from unmoor.lifecycle.planning import assumptions, direct_rules
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import NODES, PODS, ref_of
 from unmoor.model.machine import Machine
 from unmoor.model.node import Node
-from unmoor.model.pod import Pod
+from unmoor.model.snapshot import View
 from unmoor.model.wording import named
-from unmoor.policy import protection, settling
+from unmoor.policy import settling
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
 from unmoor.runtime.recorder import EventRecorder
 
-CLAIM = "apply"
-"""The value of ``unmoor.dev/cordoned`` on a node that was cordoned from here."""
 CONFLICTS_MAX = 5
 RELEASE_S = 30.0
 """So long an uncordon is retried: the outage that ended the command may still last."""
-
-
-def is_claimed(node: Node) -> bool:
-    """True when ``unmoor apply`` has cordoned the node and not deleted it."""
-    return node.metadata.annotations.get(names.CORDONED) == CLAIM and not node.is_deleting
-
-
-def has_workload(pods: Sequence[Pod]) -> bool:
-    """True when one of these pods would be killed by the deletion of its Node."""
-    return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
 
 
 def machine_note(node: Node) -> str:
@@ -65,7 +53,7 @@ class Remover:
     async def cordon(self, node: Node) -> None:
         """Cordon a node, and claim the cordon unless it was there."""
         await self._as_seen(
-            node, lambda now: self._patch(now, effects.cordon(now, claim=CLAIM).body)
+            node, lambda now: self._patch(now, effects.cordon(now, claim=direct_rules.CLAIM).body)
         )
         self._target.say(f"node {node.name} is cordoned")
 
@@ -73,7 +61,7 @@ class Remover:
         """Lift our cordons from those that are still there; failures are noted."""
 
         async def uncordon(now: Node) -> None:
-            if is_claimed(now):
+            if direct_rules.is_claimed(now):
                 meta = {"annotations": {names.CORDONED: None}}
                 await self._patch(now, {"metadata": meta, "spec": {"unschedulable": None}})
                 self._note(f"node {now.name} is uncordoned again")
@@ -95,7 +83,26 @@ class Remover:
 
         await asyncio.gather(*map(attempt, nodes))
 
-    async def drain(self, node: Node, machine: Machine) -> None:
+    async def clean_up(self, node: Node, view: View) -> None:
+        """Remove the stale annotations of earlier runs; a failure is noted."""
+        try:
+            await self._as_seen(node, lambda now: self._patch(now, direct_rules.cleanup(view, now)))
+        except (PortError, Failure) as error:
+            self._note(f"node {node.name} keeps the annotations of an earlier run: {error}")
+
+    async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
+        """Drain and delete a node. ``moved`` is recorded first, for a run that comes after."""
+        await self._record(node, moved)
+        await self._drain(node, machine)
+        if moved:  # until they are ready, the node is their way back
+            await self.settle(moved, direct_rules.how_to_skip(node))
+            await self._record(node, ())
+        await self._delete(node, machine)
+
+    async def _record(self, node: Node, moved: Sequence[MovedOwner]) -> None:
+        await self._as_seen(node, lambda now: self._patch(now, direct_rules.recording(now, moved)))
+
+    async def _drain(self, node: Node, machine: Machine) -> None:
         """Evict its pods under their budgets, without any deadline, until a person objects."""
         api, clock = self._target.api, self._target.clock
         recorder = EventRecorder(api, clock, component="unmoor-apply")
@@ -111,17 +118,13 @@ class Remover:
         if not end.is_drained:
             raise Failure(f"node {node.name} is not drained", end.blockers)
 
-    async def delete(self, node: Node, machine: Machine) -> None:
+    async def _delete(self, node: Node, machine: Machine) -> None:
         """Delete a drained node, unless it is uncordoned, protected or has pods again."""
 
         async def write(now: Node) -> None:
-            if not now.is_cordoned:
-                raise Failure(f"somebody has uncordoned node {now.name}")
-            if annotation := protection.of_node(now, machine):
-                raise Failure(f"node {now.name} is now protected by {annotation}")
             page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={now.name}"))
-            if page.broken or has_workload(page.items):
-                raise Failure(f"node {now.name} is not deleted: a pod came after the drain")
+            if why := direct_rules.why_kept(now, machine, None if page.broken else page.items):
+                raise Failure(why)
             # Before the request: the answer may be lost, and the Node alone names the machine.
             self._target.say(f"deleting the Node; {machine_note(now)}")
             seen = DeleteOptions(uid=now.uid, resource_version=now.metadata.resource_version)
@@ -134,14 +137,14 @@ class Remover:
 
         await self._as_seen(node, write)
 
-    async def settle(self, moved: Sequence[MovedOwner]) -> None:
+    async def settle(self, moved: Sequence[MovedOwner], remedy: str) -> None:
         """Wait until these owners have as many ready pods as before (R3)."""
         async for waited_s in self._target.pauses():
             view = (await self._target.survey()).store
             if not (left := settling.unsettled(view, moved)):
                 return
             if waited_s >= view.settings.cadence.moved_pods_limit_s:
-                raise Failure("moved pods are not ready again", list(map(str, left)))
+                raise Failure("moved pods are not ready again", [*map(str, left), remedy])
             self._target.say(f"waiting: {left[0]}")
 
     def _show(self, change: Change) -> None:
@@ -150,6 +153,8 @@ class Remover:
             self._target.say(": ".join(filter(None, (who, change.state, change.message))))
 
     async def _patch(self, node: Node, body: JSON) -> None:
+        if not body:
+            return
         seen = {"uid": node.uid, "resourceVersion": node.metadata.resource_version}
         await self._target.api.patch(
             ref_of(node), body | {"metadata": body.get("metadata", {}) | seen}

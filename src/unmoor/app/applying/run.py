@@ -1,37 +1,41 @@
 """Goes through the commands of a plan, and stops at the first that does not end well.
 
-How far a plan has come is read off the cluster, so a second run goes on where the first ended.
-
-Must not: write in ``preview``, or on the strength of it.
+Must not: decide what comes next, write in ``preview``, or on the strength of it.
 """
 
 from __future__ import annotations
 
 import asyncio
 from enum import StrEnum
+from typing import assert_never
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.app.applying import direct, submission
-from unmoor.app.applying.target import Mode, Target
+from unmoor.app.applying.target import Target
 from unmoor.app.cli.command import Failure
 from unmoor.app.survey import Controller, Survey
-from unmoor.lifecycle import commitment
-from unmoor.lifecycle.planning import assumptions
+from unmoor.lifecycle.planning import applying, assumptions
+from unmoor.lifecycle.planning.applying import (
+    NEEDS_CONTROLLER,
+    Action,
+    Cordon,
+    Done,
+    Follow,
+    Mode,
+    Progress,
+    Remove,
+    Settle,
+    Wait,
+)
 from unmoor.lifecycle.planning.assumptions import Refusal
 from unmoor.lifecycle.planning.document import Plan
-from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model.duration import format_duration
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
+from unmoor.model.kinds import NODES
 from unmoor.model.node import Node
 from unmoor.model.wording import named
-from unmoor.policy import settling
-from unmoor.policy.command import Command
 from unmoor.runtime.ports import PortError
-
-PATIENCE_S = 90.0
-"""After a node has gone, budgets, conditions and nominations may take so long to follow."""
-NEEDS_CONTROLLER = "it launches a replacement, which takes a running unmoor"
 
 
 class State(StrEnum):
@@ -70,30 +74,32 @@ class Run:
         self._target, self._plan, self.mode = target, plan, mode
         self.results = [Result(one.method, one.nodes) for one in plan.commands]
         self.warnings: list[str] = []
-        self._has_acted = self._is_identified = False
+        self._progress = Progress(mode=mode)
+        self._is_identified = False
 
     async def preview(self) -> None:
         """Check the first command that is left; the later ones depend on what it does."""
-        number = 0
         try:
-            survey = await self._target.survey()
-            assumptions.check_cluster(survey.store, self._plan)
+            survey = await self._survey()
             await self._warn(survey)
             for number, result in enumerate(self.results):
-                if waiting := self._awaited(survey, number):
-                    result.notes.append(f"it waits for {waiting}")
-                    return
-                if nodes := self._left(survey, number):
-                    self._confirmed(survey, number, nodes)
-                    result.state = State.READY
-                    return
-                result.state = State.ALREADY_DONE
+                self._progress = replace(self._progress, number=number)
+                match self._next(survey):
+                    case Done():
+                        result.state = State.ALREADY_DONE
+                        continue
+                    case Wait(reasons):
+                        result.notes.append(f"it waits: {'; '.join(reasons)}")
+                    case Settle():
+                        result.notes.append("it waits for the pods that an earlier run moved")
+                    case Follow(name, None):
+                        result.notes.append(f"it waits for disruption/{name}")
+                    case _:
+                        result.state = State.READY
+                return
         except Refusal as refusal:
-            result = self.results[number]
-            if refusal.is_transient and self._idle_s(number):
-                result.notes.append(f"it waits, as planned: {refusal}")
-            else:
-                result.state, result.reasons = State.REFUSED, refusal.reasons
+            result = self.results[self._progress.number]
+            result.state, result.reasons = State.REFUSED, refusal.reasons
 
     async def _warn(self, survey: Survey) -> None:
         if self.mode is Mode.CONTROLLER:
@@ -118,9 +124,10 @@ class Run:
                 f"command {number + 1}/{len(self.results)}: {result.method} {named(result.nodes)}"
             )
             result.state = State.INTERRUPTED
+            self._progress = replace(self._progress, number=number, has_cordoned=False)
             try:
-                async with asyncio.timeout(timeout_s + self._idle_s(number)):
-                    result.state = await self._carry_out(number, result)
+                async with asyncio.timeout(timeout_s + applying.idle_s(self._plan, number)):
+                    result.state = await self._carry_out(result)
             except Refusal as refusal:
                 result.state, result.reasons = State.REFUSED, refusal.reasons
             except Failure as failure:
@@ -133,114 +140,71 @@ class Run:
             if result.has_stopped:
                 return
 
-    async def _carry_out(self, number: int, result: Result) -> State:
-        survey, command = await self._turn(number)
-        if command is not None and self.mode is Mode.DIRECT:
-            await self._directly(survey, number)
-            return State.DONE
-        record = assumptions.record_of(survey.store, self._plan, number)
-        commit = command and commitment.commit(survey.store, command, survey.moment)
-        result.disruption = commit.ref.name if commit else record.name if record else ""
-        if not commit and not (record and record.is_running and self.mode is Mode.CONTROLLER):
-            return State.ALREADY_DONE
+    async def _carry_out(self, result: Result) -> State:
+        remover = direct.Remover(self._target, result.notes.append)
+        cordoned: tuple[Node, ...] = ()
+        state = State.ALREADY_DONE
+        try:
+            while True:
+                survey, action = await self._turn()
+                match action:
+                    case Done(name):
+                        result.disruption = name
+                        return state
+                    case Follow():
+                        await self._follow(action, result)
+                        return State.DONE
+                    case Settle(moved, remedy, claimed):
+                        cordoned = cordoned or claimed
+                        await remover.settle(moved, remedy)
+                    case Cordon(nodes, stale):
+                        for node in stale:
+                            await remover.clean_up(node, survey.store)
+                        cordoned = nodes
+                        for node in nodes:
+                            await remover.cordon(node)
+                        await self._target.clock.sleep(survey.store.settings.cadence.cordon_quiet_s)
+                        self._progress = replace(self._progress, has_cordoned=True)
+                    case Remove(node, machine, moved):
+                        await remover.remove(node, machine, moved)
+                    case never:
+                        assert_never(never)
+                state, self._progress = State.DONE, replace(self._progress, has_acted=True)
+        finally:
+            await remover.release(cordoned)
+
+    async def _follow(self, action: Follow, result: Result) -> None:
+        result.disruption = action.disruption
         result.notes.append(
             f"unless it has ended, unmoor goes on with disruption/{result.disruption}; deleting "
             "that object spares the nodes that are not being drained yet"
         )
-        if commit:
-            await submission.submit(self._target, commit, self._plan.digest)
+        if action.commit:
+            await submission.submit(self._target, action.commit, self._plan.digest)
         await submission.follow(self._target, result.disruption)
         result.notes.clear()
-        self._has_acted = True
-        return State.DONE
+        self._progress = replace(self._progress, has_acted=True)
 
-    async def _turn(self, number: int) -> tuple[Survey, Command | None]:
-        """Wait until the command can be judged. None: nothing of it is left to start."""
-        patience_s = self._idle_s(number)
-        patience_s += PATIENCE_S if patience_s or self._has_acted else 0.0
+    async def _turn(self) -> tuple[Survey, Settle | Follow | Cordon | Remove | Done]:
+        """Read the cluster until there is something else to do than to wait."""
         pauses = self._target.pauses()
         while True:
             waited_s = await anext(pauses)
-            survey = await self._target.survey()
-            if not self._is_identified:
-                assumptions.check_cluster(survey.store, self._plan)
-                self._is_identified = True
-            record = assumptions.record_of(survey.store, self._plan, number)
-            if record and record.is_running and self.mode is Mode.CONTROLLER:
-                return survey, None
-            if waiting := self._awaited(survey, number):
-                self._target.say(f"waiting for {waiting}")
-                continue
-            nodes = self._left(survey, number)
-            try:
-                return survey, self._confirmed(survey, number, nodes) if nodes else None
-            except Refusal as refusal:
-                if not refusal.is_transient or waited_s >= patience_s:
-                    raise
-                self._target.say(f"waiting: {refusal.reasons[0]}")
+            survey = await self._survey()
+            action = self._next(survey)
+            if not isinstance(action, Wait):
+                return survey, action
+            if waited_s >= action.limit_s:
+                raise Refusal(*action.reasons)
+            self._target.say(f"waiting: {action.reasons[0]}")
 
-    def _idle_s(self, number: int) -> float:
-        """How long the plan waits before this command, as for the TTL of an empty node."""
-        ends = [one.start_seconds + one.duration_seconds for one in self._plan.commands[:number]]
-        return max(self._plan.commands[number].start_seconds - max(ends, default=0), 0)
+    async def _survey(self) -> Survey:
+        survey = await self._target.survey()
+        if not self._is_identified:
+            assumptions.check_cluster(survey.store, self._plan)
+            self._is_identified = True
+        return survey
 
-    def _left(self, survey: Survey, number: int) -> list[Node]:
-        nodes = assumptions.nodes_left(survey.store, self._plan, number)
-        return [one for one in nodes if not one.is_deleting]
-
-    def _awaited(self, survey: Survey, number: int) -> str:
-        """What has to end before the command is judged, "" for nothing."""
-        view = survey.store
-        nodes = assumptions.nodes_left(view, self._plan, number)
-        running = [one.name for one in view.sorted(DISRUPTIONS) if one.is_running]
-        if nodes and running:
-            if self.mode is Mode.DIRECT:
-                raise Refusal(f"disruption/{running[0]} is unfinished: start unmoor to finish it")
-            return f"disruption/{running[0]}"
-        for node in nodes:
-            # Without its controller a drained Node stays for its finalizer.
-            is_busy = self.mode is Mode.CONTROLLER or direct.has_workload(view.pods_on(node.name))
-            if node.is_deleting and is_busy:
-                return f"node {node.name} to be gone"
-        return ""
-
-    def _confirmed(self, survey: Survey, number: int, nodes: list[Node]) -> Command:
-        if self.mode is Mode.CONTROLLER:
-            if survey.controller is not Controller.UNMOOR:
-                raise Refusal("unmoor manages none of these nodes; --mode direct can delete them")
-            return assumptions.confirmed(survey.store, self._plan, number, nodes, survey.moment)
-        if self._plan.commands[number].replacements:
-            raise Refusal(NEEDS_CONTROLLER)
-        for node in survey.store.sorted(NODES):
-            if direct.is_claimed(node) and node.is_cordoned and node not in nodes:
-                raise Refusal(
-                    f"another `unmoor apply` has cordoned node {node.name}: let it finish, or "
-                    f"kubectl uncordon {node.name}"
-                )
-        view = Projection(survey.store, survey.moment)  # nobody writes the Machines' conditions
-        return assumptions.confirmed(view, self._plan, number, nodes, survey.moment)
-
-    async def _directly(self, survey: Survey, number: int) -> None:
-        """All are cordoned first, so that no pod moves twice; then they go one by one."""
-        remover = direct.Remover(self._target, self.results[number].notes.append)
-        nodes = self._left(survey, number)
-        self._has_acted = True
-        try:
-            for node in nodes:
-                await remover.cordon(node)
-            await self._target.clock.sleep(survey.store.settings.cadence.cordon_quiet_s)
-            while True:
-                survey, command = await self._turn(number)
-                if command is None:
-                    return
-                left = self._left(survey, number)
-                if taken := tuple(one.name for one in left if not one.is_cordoned):
-                    raise Refusal(f"somebody has uncordoned {named(taken)}")
-                moved = settling.baseline(survey.store, command.nodes[:1], survey.moment)
-                machine = survey.store.all(MACHINES)["", command.nodes[0].machine]
-                await remover.drain(left[0], machine)
-                if moved:  # until they are ready, the node is their way back
-                    await remover.settle(moved)
-                await remover.delete(left[0], machine)
-        finally:
-            await remover.release(nodes)
+    def _next(self, survey: Survey) -> Action:
+        progress = replace(self._progress, is_managed=survey.controller is Controller.UNMOOR)
+        return applying.next_action(survey.store, self._plan, progress, survey.moment)

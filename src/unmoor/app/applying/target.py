@@ -6,13 +6,13 @@ Must not: write, or answer from a cache.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from enum import StrEnum
 from typing import TypeVar
 
 import msgspec
 
 from unmoor.app.cli.command import Failure
 from unmoor.app.survey import Options, Survey, assemble, live
+from unmoor.lifecycle.planning.applying import Mode
 from unmoor.lifecycle.planning.assumptions import Refusal
 from unmoor.model.base import Object
 from unmoor.model.cluster import Lease
@@ -25,13 +25,6 @@ POLL_S = 1.0
 """Between two reads of one object."""
 SURVEY_MAX_S = 30.0
 """Between two reads of the whole cluster; the pause doubles up to this."""
-
-
-class Mode(StrEnum):
-    """Who carries the commands out."""
-
-    CONTROLLER = "controller"
-    DIRECT = "direct"
 
 
 class Target:

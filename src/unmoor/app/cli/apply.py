@@ -16,11 +16,12 @@ import msgspec
 from unmoor.app import stopping
 from unmoor.app.applying import plan_file
 from unmoor.app.applying.run import Run, State
-from unmoor.app.applying.target import Mode, Target
+from unmoor.app.applying.target import Target
 from unmoor.app.cli.command import DURATION, Command, Failure, output_option, print_json
 from unmoor.app.cli.source import live_options
 from unmoor.app.cluster import connected
 from unmoor.app.survey import Options
+from unmoor.lifecycle.planning.applying import Mode
 from unmoor.lifecycle.planning.document import Plan
 from unmoor.model.wording import counted
 from unmoor.runtime.clock import SystemClock

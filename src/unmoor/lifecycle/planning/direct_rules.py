@@ -1,0 +1,85 @@
+"""What does ``unmoor apply`` record on a Node without a controller, and when may it delete one?
+
+There is no Disruption then, so two annotations hold what a later run must know: whose cordon it
+is, and which pods must be ready again (docs/state.md).
+
+Must not: judge a command (``assumptions``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+
+from unmoor.lifecycle.planning.assumptions import Refusal
+from unmoor.model import names
+from unmoor.model.base import JSON
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.machine import Machine
+from unmoor.model.node import Node
+from unmoor.model.pod import Pod
+from unmoor.model.snapshot import View
+from unmoor.policy import protection, settling
+
+CLAIM = "apply"
+"""The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""
+
+
+def is_claimed(node: Node) -> bool:
+    """True when ``unmoor apply`` has cordoned the node and not deleted it."""
+    return node.metadata.annotations.get(names.CORDONED) == CLAIM and not node.is_deleting
+
+
+def has_workload(pods: Sequence[Pod]) -> bool:
+    """True when one of these pods would be killed by the deletion of its Node."""
+    return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
+
+
+def moved_from(node: Node) -> tuple[MovedOwner, ...]:
+    """Return the owners that were recorded before its drain. Raises Refusal if unreadable."""
+    text = node.metadata.annotations.get(names.MOVED, "[]")
+    try:
+        return msgspec.json.decode(text, type=tuple[MovedOwner, ...])
+    except (msgspec.DecodeError, RecursionError) as error:
+        said = f"node {node.name}: annotation {names.MOVED} is {text[:40]!r}: {error}"
+        raise Refusal(said, how_to_skip(node)) from None
+
+
+def how_to_skip(node: Node) -> str:
+    """Say how a person ends the wait for the pods that were moved from this node."""
+    return f"to go on without waiting: kubectl annotate node {node.name} {names.MOVED}-"
+
+
+def recording(node: Node, moved: Sequence[MovedOwner]) -> JSON:
+    """Return the merge patch that records exactly these owners; {} when they are recorded."""
+    text = msgspec.json.encode(moved).decode() if moved else None
+    if node.metadata.annotations.get(names.MOVED) == text:
+        return {}
+    return {"metadata": {"annotations": {names.MOVED: text}}}
+
+
+def cleanup(view: View, node: Node) -> JSON:
+    """Return the merge patch that removes the stale annotations of earlier runs; {} for none.
+
+    ``kubectl uncordon`` leaves the claim, which would make a person's next cordon look like ours.
+    """
+    if node.is_cordoned or node.is_deleting:
+        return {}
+    stale = [names.CORDONED] if is_claimed(node) else []
+    with suppress(Refusal):  # it is reported when a command has this node
+        if (moved := moved_from(node)) and not settling.unsettled(view, moved):
+            stale.append(names.MOVED)
+    return {"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {}
+
+
+def why_kept(node: Node, machine: Machine, pods: Sequence[Pod] | None) -> str:
+    """Say why a drained node is not deleted, else "". ``pods``: on it; None when unreadable."""
+    if not node.is_cordoned:
+        return f"somebody has uncordoned node {node.name}"
+    if annotation := protection.of_node(node, machine):
+        return f"node {node.name} is now protected by {annotation}"
+    if pods is None or has_workload(pods):
+        return f"node {node.name} is not deleted: a pod came after the drain"
+    return ""
