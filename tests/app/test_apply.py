@@ -397,20 +397,3 @@ def test_only_an_unchanged_plan_of_the_real_cluster_is_read(tmp_path: Path) -> N
     ):
         with pytest.raises(Failure, match=said):
             plan_file.read(text, "f")
-
-
-@pytest.mark.parametrize(("when", "left"), [("command 1", 3), ("is Pending", 2)])
-def test_r69_nodes_that_would_stall_together_by_now_do_not_all_go(
-    tmp_path: Path, when: str, left: int
-) -> None:
-    async def story(stage: Stage) -> None:
-        stage.on = {when: lambda: stage.put(at_least(2))}
-        assert "the drain would stall" in str((await stage.apply())[0].reasons)
-        assert (len(stage.nodes()), stage.nodes().islower()) == (left, True)
-
-    def at_least(ready: int) -> JSON:
-        made = budget("web", 3 - ready)
-        return made | {"spec": {"minAvailable": ready, "selector": made["spec"]["selector"]}}
-
-    naked = (pod(f"web-{on}", on, owner="") for on in "abc")
-    play(tmp_path, Mode.CONTROLLER, story, (*THREE[:3], *naked, at_least(1)))

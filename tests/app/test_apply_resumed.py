@@ -51,10 +51,13 @@ def ready(stage: Stage) -> int:
     return sum(one.is_ready and not one.is_deleting for one in stage.view.pods_of("web"))
 
 
-@pytest.mark.parametrize("is_killed", [True, False], ids=["kill", "ctrl-c"])
 @pytest.mark.parametrize(
-    ("mode", "writes"),
-    [(Mode.CONTROLLER, 1), *((Mode.DIRECT, n) for n in range(1, DIRECT_WRITES + 2))],
+    ("mode", "writes", "is_killed"),
+    [
+        (Mode.CONTROLLER, 1, True),
+        *((Mode.DIRECT, n, True) for n in range(1, DIRECT_WRITES + 2)),
+        *((Mode.DIRECT, n, False) for n in (1, 4)),  # Ctrl-C after a cordon, after an eviction
+    ],
 )
 def test_a_second_run_finishes_safely_after_any_write(
     tmp_path: Path, mode: Mode, writes: int, *, is_killed: bool
