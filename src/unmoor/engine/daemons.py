@@ -217,10 +217,13 @@ def _all_held(daemons: Iterable[Daemon]) -> tuple[Held, ...]:
     return tuple(held for one in daemons for held in one.holds)
 
 
-def daemon_sets_of(pod: Pod) -> list[str]:
+def daemon_sets_of(pod: Pod) -> tuple[str, ...]:
     """Return the uids of the DaemonSets that a pod is of: one, if any, normally."""
-    kind = DAEMON_SETS.kind
-    return [one.uid for one in pod.metadata.owner_references if one.kind == kind and one.controller]
+    found: tuple[str, ...] = ()
+    for one in pod.metadata.owner_references:
+        if one.kind == DAEMON_SETS.kind and one.controller:
+            found += (one.uid,)
+    return found
 
 
 def _still_to_come(daemon: Daemon, pods: list[Pod]) -> Resources:

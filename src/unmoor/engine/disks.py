@@ -46,7 +46,10 @@ class Disk(msgspec.Struct, frozen=True):
 
 def disks_of(pod: Pod) -> tuple[Disk, ...]:
     """Return the disks that a pod names, in the order of its volumes."""
-    return tuple(one for volume in pod.spec.volumes for one in _disks(volume))
+    found: tuple[Disk, ...] = ()
+    for volume in pod.spec.volumes:
+        found += _disks(volume)
+    return found
 
 
 def _disks(volume: Volume) -> tuple[Disk, ...]:

@@ -33,7 +33,10 @@ KINDS: tuple[Callable[[Pod], tuple[Held, ...]], ...] = (ports_of, disks_of)
 
 def held_by(pod: Pod) -> tuple[Held, ...]:
     """Return all that a pod holds wherever it runs."""
-    return tuple(one for kind in KINDS for one in kind(pod))
+    found: tuple[Held, ...] = ()
+    for kind in KINDS:
+        found += kind(pod)
+    return found
 
 
 def collisions(wanted: Iterable[Held], taken: Iterable[Held]) -> tuple[Refusal, ...]:

@@ -47,11 +47,13 @@ class HostPort(msgspec.Struct, frozen=True, order=True):
 
 def ports_of(pod: Pod) -> tuple[HostPort, ...]:
     """Return the host ports that a pod takes, sorted. Sidecars run beside; init containers end."""
-    beside = (one for one in pod.spec.init_containers if one.restart_policy == "Always")
+    running = pod.spec.containers
+    if pod.spec.init_containers:
+        running += tuple(one for one in pod.spec.init_containers if one.restart_policy == "Always")
     found = set()
-    for container in (*pod.spec.containers, *beside):
+    for container in running:
         for one in container.ports:
             number = one.host_port or (one.container_port if pod.spec.host_network else 0)
             if number > 0:
                 found.add(HostPort(number, one.protocol or "TCP", one.host_ip))
-    return tuple(sorted(found))
+    return tuple(sorted(found)) if found else ()

@@ -33,6 +33,9 @@ def requests_of(pod: Pod) -> dict[str, int]:
     what its containers ask. Raises QuantityError naming resource and value, also for less than
     nothing: nobody makes room for others by asking.
     """
+    spec = pod.spec
+    if not (spec.init_containers or spec.overhead) and spec.resources is None:  # As most pods.
+        return resources.total((*map(_requests, spec.containers), {resources.PODS: 1}))
     asked = _of_containers(pod, _requests)
     return _with_overhead(pod, asked | _of_the_whole(pod.spec.resources, asked))
 
@@ -81,14 +84,10 @@ def limits_of(pod: Pod) -> dict[str, int]:
 def is_resized(pod: Pod) -> bool:
     """True when a kubelet has granted something else than what is asked for."""
     status, whole = pod.status, pod.spec.resources
-    statuses = [
-        one
-        for one in (*status.container_statuses, *status.init_container_statuses)
-        if one.resources is not None
-    ]
-    if statuses:
-        asked = {one.name: one for one in (*pod.spec.containers, *pod.spec.init_containers)}
-        for one in statuses:
+    asked = None
+    for one in status.container_statuses + status.init_container_statuses:
+        if one.resources is not None:
+            asked = asked or {c.name: c for c in pod.spec.containers + pod.spec.init_containers}
             if one.name in asked and not _is_as_asked(asked[one.name].resources, one):
                 return True
     return whole is not None and status.resources is not None and not _is_as_asked(whole, status)
@@ -172,8 +171,12 @@ class Requests:
     def of(self, pod: Pod) -> Resources:
         """Return what ``requests_of`` does, and raise as it does."""
         spec = pod.spec
-        parts = (spec.containers, spec.init_containers, spec.resources, spec.overhead)
-        face = (id(parts[0]), id(parts[1]), id(parts[2]), id(parts[3]))
+        face = (
+            id(spec.containers),
+            id(spec.init_containers),
+            id(spec.resources),
+            id(spec.overhead),
+        )
         found = self._known.get(face)
         if found is None:
             # The spec is kept, so that nothing else can be where its parts are.

@@ -31,6 +31,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
+from unmoor.model.table import Past
 from unmoor.model.taint import Taint
 
 ASKED_FOR = (
@@ -252,8 +253,16 @@ def is_same(now: Scene, then: Scene) -> bool:
 
 def looks_alike(now: View, then: View) -> bool:
     """True when nothing has changed in all that a simulation asks its view for."""
-    changed = (now.changed_since(then, KINDS[kind]) for kind in ASKED_FOR)
-    return now is then or all(one is not None and not one for one in changed)
+    return now is then or all(_is_unchanged(now, then, kind) for kind in ASKED_FOR)
+
+
+def _is_unchanged(now: View, then: View, kind: str) -> bool:
+    changed = now.changed_since(then, KINDS[kind])
+    if changed is not None:
+        return not changed
+    # Views of different stores are compared; a live one does not show what it had then.
+    before = then.all(KINDS[kind])
+    return isinstance(before, Past) and before == now.all(KINDS[kind])
 
 
 def differing(

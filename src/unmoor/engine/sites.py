@@ -40,6 +40,15 @@ class Tenant(msgspec.Struct, frozen=True, gc=False):
     held: tuple[Held, ...]
 
 
+class Occupancy(msgspec.Struct, frozen=True, gc=False):
+    """A place, and what its pods and the DaemonSet pods to come use, leave free and hold."""
+
+    place: Place
+    used: Resources
+    free: Resources
+    held: tuple[Held, ...]
+
+
 class Tenants:
     """Remembers what pods use and hold on their nodes. Dropping it costs time only.
 
@@ -50,6 +59,7 @@ class Tenants:
         """Know nobody."""
         self.requests = Requests()
         self._known: dict[int, Tenant] = {}
+        self._places: dict[str, Occupancy] = {}
 
     @property
     def count(self) -> int:
@@ -70,6 +80,17 @@ class Tenants:
             found = self._known[id(pod)] = Tenant(pod, used, held_by(pod))
         return found
 
+    def on(self, place: Place) -> Occupancy:
+        """Return the sums over a place; they are kept until another of its name is asked about."""
+        found = self._places.get(place.name)
+        if found is None or found.place is not place:
+            there = [*map(self.of, place.pods)]
+            used = resources.exact_total([place.reserved, *[one.used for one in there]])
+            free = resources.subtract(place.allocatable, resources.bounded(used))
+            held = (*place.held, *[held for one in there for held in one.held])
+            found = self._places[place.name] = Occupancy(place, used, free, held)
+        return found
+
 
 class Standing:
     """A place, with what has been promised away on it."""
@@ -86,14 +107,14 @@ class Standing:
         ``known``: what was found out about pods. ``attached``: which volumes are, by driver; None:
         it is to be found out.
         """
-        there = [*map((known or Tenants()).of, place.pods)]
+        there = (known or Tenants()).on(place)
         self.place = place
         self.name = place.name
         self.pods: list[Pod] = list(place.pods)
-        self.used = resources.exact_total((place.reserved, *(one.used for one in there)))
+        self.used = there.used
         """By those who were there at first; exact, so that they can be taken away again."""
-        self.free = resources.subtract(place.allocatable, resources.bounded(self.used))
-        self.held: list[Held] = [*place.held, *(held for one in there for held in one.held)]
+        self.free = there.free
+        self.held = list(there.held)
         self.attached = (
             volumes.attached_on(place.name, place.pods, view)
             if attached is None and place.volume_room

@@ -158,4 +158,6 @@ def is_in_bytes(name: str) -> bool:
 
 
 def _bounded(amount: int) -> int:
+    if abs(amount) <= AMOUNT_LIMIT:
+        return amount
     return max(min(amount, AMOUNT_LIMIT), -AMOUNT_LIMIT)

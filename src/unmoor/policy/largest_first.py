@@ -16,40 +16,37 @@ Must not: ask anybody (``lifecycle.eviction``), or hold a pod that has a deadlin
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 
 import msgspec
 
-from unmoor.engine.requests import requests_of
+from unmoor.engine.requests import Requests
 from unmoor.engine.weights import weight_of
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Asked
-from unmoor.model.pod import Pod, PodSpec
+from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
-from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
 from unmoor.policy import methods
 from unmoor.policy.drain import Plan, tier_of
 
 LIMIT_S = 60.0
 """So long after its nodes were let go, a command's pods are asked in any order."""
-REMEMBERED_MAX = 10_000
-"""So many different pods are remembered for what they ask; to forget costs time only."""
 
 
 def in_turn(view: View, node: Node, plan: Plan, moment: Moment) -> Plan:
     """Return the plan of a node's drain without those whose turn has not come in its command."""
     command = view.get(DISRUPTIONS, node.disruption) if node.disruption else None
-    sizes = {pod.uid: size_of(pod) for pod in plan.turn}
-    if command is None or not sizes or not _is_on(view, command, moment):
+    if command is None or not plan.turn or not _is_on(view, command, moment):
         return plan
-    least = 0
-    for size in _awaited(view, command):
-        least = max(least, size)
-        if least > max(sizes.values()):
+    known = Requests()
+    sizes = {pod.uid: size_of(pod, known) for pod in plan.turn}
+    least, largest = 0, max(sizes.values())
+    for pod in _awaited(view, command):
+        least = max(least, size_of(pod, known))
+        if least > largest:
             break
     turn = tuple(pod for pod in plan.turn if sizes[pod.uid] >= least or tier_of(pod))
     return msgspec.structs.replace(plan, turn=turn)
@@ -62,25 +59,15 @@ def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
     return command is not None and command.is_running and _is_on(view, command, moment)
 
 
-def size_of(pod: Pod) -> int:
-    """Return how large a pod is, 1 more for each doubling; 0 where nobody can read it."""
-    spec = pod.spec
-    asking = PodSpec(
-        containers=spec.containers,
-        init_containers=spec.init_containers,
-        overhead=spec.overhead,
-        resources=spec.resources,
-    )
-    return weight_of(pod, _requests(msgspec.json.encode(asking)))
+def size_of(pod: Pod, known: Requests | None = None) -> int:
+    """Return how large a pod is (``weight_of``); 0 where nobody can read it.
 
-
-@lru_cache(maxsize=REMEMBERED_MAX)
-def _requests(spec: bytes) -> Resources:
-    """Memoized by value: all pods of a command are looked at for each of its nodes, each second."""
+    ``known``: what other pods were found to ask.
+    """
     try:
-        return requests_of(Pod(spec=msgspec.json.decode(spec, type=PodSpec)))
-    except (QuantityError, msgspec.ValidationError):
-        return {}
+        return weight_of(pod, (known or Requests()).of(pod))
+    except QuantityError:
+        return 0
 
 
 def _is_on(view: View, command: Disruption, moment: Moment) -> bool:
@@ -93,12 +80,12 @@ def _is_on(view: View, command: Disruption, moment: Moment) -> bool:
     return moment.since_s(since) < view.settings.load_balancer_wait_s + LIMIT_S
 
 
-def _awaited(view: View, command: Disruption) -> Iterator[int]:
-    """The sizes of those who come before others: without a node yet, or still to be asked."""
+def _awaited(view: View, command: Disruption) -> Iterator[Pod]:
+    """Those who come before others: without a node yet, or still to be asked."""
     owners = {one.uid: one.ready for one in command.spec.moved}
     for pod in view.pods_without_node():
         if _owner_of(pod) in owners and _is_on_its_way(pod):
-            yield size_of(pod)
+            yield pod
     lacks: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
         for pod in view.pods_on(node.name) if node.is_deleting else ():
@@ -109,7 +96,7 @@ def _awaited(view: View, command: Disruption) -> Iterator[int]:
                 lacks[owner] = _has_too_few(view.pods_of(owner), owners.get(owner, 0))
             is_awaited = lacks[owner] if pod.is_deleting else not _is_refused(view, pod)
             if is_awaited:
-                yield size_of(pod)
+                yield pod
 
 
 def _is_on_its_way(pod: Pod) -> bool:

@@ -10,8 +10,9 @@ Must not: choose nodes, or place pods.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from math import inf
-from operator import le
+from operator import add, le, sub
 from typing import NamedTuple, TypeAlias
 
 from unmoor.model import resources
@@ -52,8 +53,12 @@ class Room:
         free = simulation.free(WEIGHED)
         self.free: Amounts = tuple(free[name] for name in WEIGHED)
         self._shares = {one.node.name: _share(simulation, one.node.name) for one in candidates}
-        machines = (_machine(one) for one in simulation.types.values())
-        self.machines = _best(one for one in machines if one is not None)
+        self._types = simulation.types
+
+    @cached_property
+    def machines(self) -> tuple[Machine, ...]:
+        """The types that no other beats in both room and price."""
+        return _best(filter(None, map(_machine, self._types.values())))
 
     @property
     def largest(self) -> Amounts:
@@ -111,12 +116,12 @@ class Room:
 
 def plus(one: Amounts, other: Amounts) -> Amounts:
     """Both together."""
-    return tuple(a + b for a, b in zip(one, other, strict=True))
+    return tuple(map(add, one, other))
 
 
 def minus(one: Amounts, other: Amounts) -> Amounts:
     """What is left."""
-    return tuple(a - b for a, b in zip(one, other, strict=True))
+    return tuple(map(sub, one, other))
 
 
 def fits(wanted: Amounts, room: Amounts) -> bool:

@@ -205,10 +205,7 @@ class Simulation:
 
     def _load(self, place: Place) -> Load:
         used = resources.total(self._tenants.of(pod).used for pod in place.pods if is_moved(pod))
-        there = resources.total(self._tenants.of(pod).used for pod in place.pods)
-        taken = resources.add(place.reserved, there)
-        free = resources.subtract(place.allocatable, taken)
-        return Load(used, free, is_open=place.is_open)
+        return Load(used, self._tenants.on(place).free, is_open=place.is_open)
 
     def hopeless(self, nodes: Iterable[str]) -> dict[str, str]:
         """Return which of these nodes certainly cannot go by themselves, and why; not all such."""

@@ -322,8 +322,8 @@ class Counting:
         for number in self._counted_among(where, tally):
             weight = sign * tally.people[number][1]
             for at, times in where[number].items():
-                if listed[at] and codes[at] >= 0:
-                    tally.add(int(codes[at]), weight * times)
+                if listed[at] and (domain := codes.item(at)) >= 0:
+                    tally.add(domain, weight * times)
 
     def _where(self, machine: Machine, key: str) -> tuple[int, ...]:
         if key == names.HOSTNAME:
@@ -348,7 +348,7 @@ class Counting:
         nodes = self._put.setdefault(person.number, {})
         nodes[at] = nodes.get(at, 0) + 1
         for tally in self._that_count(person):
-            domain = int(self._ground.codes(tally.domains)[at])
+            domain = self._ground.codes(tally.domains).item(at)
             if domain >= 0 and self._standing[tally.number][at]:
                 tally.add(domain, tally.weight(person))
 

@@ -17,11 +17,10 @@ from contextlib import suppress
 from operator import attrgetter
 
 import msgspec
-import numpy as np
 
 from unmoor.engine import judge
 from unmoor.engine.bulk.numbering import Numbering
-from unmoor.engine.bulk.shapes import Amounts, Flags, amounts
+from unmoor.engine.bulk.shapes import Amounts, amounts
 from unmoor.engine.requests import Requests
 from unmoor.engine.scene import Scene, Started, Template
 from unmoor.engine.selection import Term, content_of
@@ -173,8 +172,8 @@ class Crowd:
 
     def person(self, pod: Pod) -> Person:
         """Return what others see of a pod."""
-        affinity = pod.spec.affinity
-        face = (pod.namespace, id(pod.metadata.labels), id(affinity), pod.is_deleting)
+        meta, affinity = pod.metadata, pod.spec.affinity
+        face = (meta.namespace, id(meta.labels), id(affinity), meta.deletion_timestamp is None)
         found = self._faces.get(face)
         if found is None:
             apart = affinity.pod_anti_affinity if affinity is not None else None
@@ -182,13 +181,13 @@ class Crowd:
             content = (
                 pod.namespace,
                 content_of(pod.metadata.labels),
-                content_of(holds),
+                content_of(holds) if holds else b"",
                 pod.is_deleting,
             )
             found = self._persons.get(content)
             if found is None:
                 number = len(self._persons)
-                terms = required_apart(pod, self._view)
+                terms = required_apart(pod, self._view) if holds else ()
                 found = Person(number, pod, terms, tuple(term.content for term in terms))
                 self._persons[content] = found
             self._faces[face] = found
@@ -200,15 +199,6 @@ def _itself(pod: Pod) -> tuple[str, str] | None:
     volumes = pod.spec.volumes
     is_one = volumes and any(one.ephemeral is not None for one in volumes)
     return (pod.name, pod.uid) if is_one else None
-
-
-def fits_in(free: Amounts, row: Amounts) -> Flags:
-    """Return for each row of ``free`` whether ``row`` fits; what is not asked for always fits."""
-    asked = np.flatnonzero(row > 0)
-    found: Flags = np.ones(len(free), dtype=bool)
-    for column in asked:
-        found &= free[:, column] >= row[column]
-    return found
 
 
 def columns_of(scene: Scene, pods: Iterable[Pod], known: Requests) -> tuple[str, ...]:

@@ -9,7 +9,6 @@ Must not: choose between nodes other than by their order.
 from __future__ import annotations
 
 import msgspec
-import numpy as np
 
 from unmoor.engine.bulk.counting import Counting
 from unmoor.engine.bulk.crowd import Ask
@@ -75,7 +74,7 @@ class Finder:
         """Return the first rows with room before anybody is placed."""
         found = self._heads.get(ask.number)
         if found is None:
-            rows = np.flatnonzero(self._ground.had_room(ask))
+            rows = self._ground.had_room(ask).nonzero()[0]
             likely = tuple(rows[:LIKELY].tolist())
             found = self._heads[ask.number] = Head(rows[:HEAD].copy(), len(rows) <= HEAD, likely)
         return found
@@ -86,15 +85,12 @@ class Finder:
 
     def _lets(self, at: int, ask: Ask, layout: Layout) -> bool:
         ground = self._ground
-        return (
-            ground.takes(at, ask)
-            and all(
-                layout.lets_into(domains, int(ground.codes(domains)[at]))
-                for domains in layout.domains
-            )
-            and ground.is_free(at, ask)
-            and ground.has_volume_room(at, ask)
-        )
+        if not ground.takes(at, ask):
+            return False
+        for domains in layout.domains:
+            if not layout.lets_into(domains, ground.codes(domains).item(at)):
+                return False
+        return self.holds(at, ask)
 
     def _among(self, rows: Counts, ask: Ask, layout: Layout) -> int:
         """Return the first of these rows, all with room, that takes the pod."""

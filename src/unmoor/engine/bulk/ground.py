@@ -12,7 +12,7 @@ from typing import TypeAlias
 import numpy as np
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.crowd import Ask, Crowd, Person, fits_in
+from unmoor.engine.bulk.crowd import Ask, Crowd, Person
 from unmoor.engine.bulk.numbering import Domains, Numbering
 from unmoor.engine.bulk.shapes import Amounts, Flags, amounts
 from unmoor.engine.bulk.tallies import Counts
@@ -145,12 +145,13 @@ class Ground:
         found = self.may_use(ask)[start:] & self.is_open[start:]
         for column, amount in ask.asked:
             found &= self.free[start:, column] >= amount
-        return np.flatnonzero(found) + start
+        return found.nonzero()[0] + start
 
     def had_room(self, ask: Ask) -> Flags:
         """Return the same as it was before the simulation: it has become no more since."""
         found: Flags = self.may_use(ask) & ~self._is_overdrawn
-        found &= fits_in(self._free_at_first, ask.row)
+        for column, amount in ask.asked:
+            found &= self._free_at_first[:, column] >= amount
         return found
 
     def kept_room(self, rows: Sequence[int], asked: Amounts) -> Flags:
@@ -166,14 +167,16 @@ class Ground:
         """Return whether one row is open and has room now."""
         if not self.is_open[at]:
             return False
-        free = self.free[at]
-        return all(free[column] >= amount for column, amount in ask.asked)
+        for column, amount in ask.asked:  # noqa: SIM110 - a generator doubles the time
+            if self.free.item(at, column) < amount:
+                return False
+        return True
 
     def with_room(self, rows: Counts, ask: Ask) -> Counts:
         """Return those of these rows that are open and have room now."""
         found: Flags = self.is_open[rows]
         for column, amount in ask.asked:
-            found &= self.free[rows, column] >= amount
+            found &= self.free[:, column][rows] >= amount
         return rows[found]
 
     def is_free(self, at: int, ask: Ask) -> bool:

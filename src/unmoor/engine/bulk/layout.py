@@ -135,7 +135,7 @@ class Layout:
             found = self.allowed(domains)[where]
         else:
             self._grow(domains)
-            found = self._let(domains, where, np.ones(len(where), dtype=bool))
+            found = self._let(domains, where, where >= 0)
         found[where < 0] = not self.needs_domain(domains.key)
         return found
 
@@ -183,17 +183,18 @@ class Layout:
     def _emptiest(self, at: int) -> int:
         """How many pods the emptiest domain of a spread constraint has."""
         one = self.spreads[at]
-        found = self._least.get(at)
-        if found is None or found[0] != one.version:
-            found = self._least[at] = (one.version, _least(one))
+        found, version = self._least.get(at), one.version
+        if found is None or found[0] != version:
+            found = self._least[at] = (version, _least(one))
         return found[1]
 
 
 def _least(one: SpreadTally) -> int:
-    certain, potential = one.tally.certain, list(one.potential)
-    if potential and not certain[potential].all():
+    certain = one.tally.certain
+    if not all(map(certain.item, one.potential)):
         return 0  # Nothing is emptier.
     present = one.tally.present()
-    present[potential] = True
+    for domain in one.potential:
+        present[domain] = True
     counts = certain[present]
-    return int(counts.min()) if len(counts) >= max(one.spread.min_domains, 1) else 0
+    return counts.item(counts.argmin()) if len(counts) >= max(one.spread.min_domains, 1) else 0

@@ -66,10 +66,15 @@ class Presence:
         return self._by_shape is not None
 
     @property
+    def has_machines(self) -> bool:
+        """False while the simulation has no machine to come, so that none lies anywhere."""
+        return bool(self._fleet.all)
+
+    @property
     def version(self) -> int:
         """It changes whenever an answer may have."""
         fleet = self._fleet
-        found = self._epoch + len(fleet)
+        found = self._epoch + len(fleet.all)
         for one in self._needed:
             found += fleet.changes[one.key]
         return found if self._by_shape is None else found + fleet.reshaped

@@ -33,8 +33,6 @@ Scores: TypeAlias = NDArray[np.float64]
 Owned: TypeAlias = Mapping[str, Mapping[int, int]]
 """By owner: in which rows it has pods, and how many."""
 BEST = 100.0
-NOBODY: Scores = np.zeros(1)
-"""The same for all rows."""
 OWNER_WEIGHT = 2
 """So much counts that others of the same owner are elsewhere; what is left counts 1."""
 SKEWS = (2, 4)
@@ -80,7 +78,7 @@ class Spreading:
     def choose(self, ask: Ask, pod: Pod, layout: Layout) -> int:
         """Return the row that a scheduler would choose, NONE where no row takes the pod."""
         rows = self._finder.every(ask, layout)
-        for at in self._best_first(ask, pod, rows) if len(rows) else ():
+        for at in self._best_first(ask, pod, rows) if len(rows) > 1 else rows.tolist():
             if self._finder.holds(at, ask):
                 owner = pod.metadata.controller
                 if owner is not None:
@@ -105,22 +103,28 @@ class Spreading:
             yield int(rows[best])
             score[best] = -inf
 
-    def _apart(self, pod: Pod, rows: Counts) -> Scores:
-        """100 where fewest of its owner are."""
+    def _apart(self, pod: Pod, rows: Counts) -> Scores | float:
+        """100 where fewest of its owner are; one number where it is the same for all rows."""
         owner = pod.metadata.controller
         if owner is None or pod.spec.topology_spread_constraints:
-            return NOBODY
+            return 0.0
+        others = [
+            (at, many)
+            for known in (self._owned.get(owner.uid, {}), self._put.get(owner.uid, {}))
+            for at, many in known.items()
+            if at not in self._ground.gone
+        ]
+        if not others:
+            return BEST
         there, in_zone = np.zeros(self._ground.count), np.zeros(self._zone_count)
-        for known in (self._owned.get(owner.uid, {}), self._put.get(owner.uid, {})):
-            for at, many in known.items():
-                if at not in self._ground.gone:
-                    there[at] += many
-                    in_zone[self._zones[at]] += many
+        for at, many in others:
+            there[at] += many
+            in_zone[self._zones.item(at)] += many
         zones = self._zones[rows]
         different = np.count_nonzero(np.bincount(zones, minlength=self._zone_count))
         crowd = there[rows] * log(len(rows) + 2) + in_zone[zones] * log(different + 2) + sum(SKEWS)
-        most = crowd.max()
-        found: Scores = BEST * (most + crowd.min() - crowd) / most
+        most = crowd.item(crowd.argmax())
+        found: Scores = BEST * (most + crowd.item(crowd.argmin()) - crowd) / most
         return found
 
 

@@ -76,7 +76,9 @@ class Tally:
     def present(self) -> Flags:
         """Return the domains in which something lies that counts, with pods or without."""
         found: Flags = self.sites > 0
-        return found if self.presence is None else found | self.presence.lying()
+        if self.presence is not None and self.presence.has_machines:
+            found |= self.presence.lying()
+        return found
 
     def most(self, where: Counts | slice[None, None, None]) -> Counts:
         """So many there may be in each of these domains."""
@@ -85,7 +87,7 @@ class Tally:
 
     def most_in(self, domain: int) -> int:
         """So many there may be in one of them."""
-        return int(self.certain[domain] + self.possible[domain])
+        return self.certain.item(domain) + self.possible.item(domain)
 
     def count_standing(
         self, codes: Counts, counts: Flags, people: Iterable[tuple[Person, Counts, Counts]]
@@ -141,7 +143,7 @@ class Tally:
 
 def _nothing(room: int) -> Counts:
     """Zeros that cannot be changed: one for all domains, however many there are."""
-    return np.broadcast_to(np.int64(0), (room,))
+    return np.ndarray((room,), np.int64, buffer=bytes(8), strides=(0,))
 
 
 def _longer(counts: Counts, room: int) -> Counts:

@@ -21,6 +21,7 @@ from unmoor.engine.bulk.answers import Explainer, Reasons, answer, once_more
 from unmoor.engine.bulk.greedy import Greedy
 from unmoor.engine.bulk.hopeful import Lookout, Stuck
 from unmoor.engine.bulk.prices import Prices
+from unmoor.engine.bulk.shapes import Market
 from unmoor.engine.bulk.spreading import Owned, Spreading, owned_by
 from unmoor.engine.bulk.witnesses import Change, Witnesses, room_in, witness_of
 from unmoor.engine.plan import Plan
@@ -67,6 +68,7 @@ class WhatIf:
         """
         self._moves = moves
         self.tenants = tenants or Tenants()
+        self._market = Market()
         self._answers_max = answers_max
         self._compiled: _Compiled | None = None
         self.simulated = 0
@@ -239,7 +241,7 @@ class WhatIf:
         """
         found, self._compiled = self._compiled, None
         if found is None or (pods and not renewal.covers(found.greedy, pods)):
-            compiled = Greedy(self.scene, list(pods), tenants=self.tenants)
+            compiled = Greedy(self.scene, list(pods), self._market, self.tenants)
             found = _Compiled(compiled, Prices(compiled.types), Lookout(), Witnesses())
         yield found
         self._compiled = found
@@ -272,7 +274,7 @@ class WhatIf:
         known = self._explaining
         if known is None or known[0] is not pods:
             tenants = self.tenants if scene is self.scene else None
-            compiled = Greedy(scene.without(gone), pods, tenants=tenants)
+            compiled = Greedy(scene.without(gone), pods, self._market, tenants)
             compiled.begin(pods)
             compiled.run()
             known = self._explaining = (pods, Explainer(compiled))

@@ -102,7 +102,8 @@ def _lifted(ended: Sequence, lifts: list[_Lift], nodes: Collection[str], steps: 
     world.settings = replace(world.settings, moved_workload_respect_s=0.0)
     for lift in lifts:
         lift(world)
-    return Sequence(world, replace(ended.scope, nodes=frozenset(nodes), deleted=(), steps=steps))
+    scope = replace(ended.scope, nodes=frozenset(nodes), deleted=(), steps=steps)
+    return Sequence(world, scope, ended.simulator)
 
 
 def _gathered(

@@ -56,14 +56,14 @@ class Scope(msgspec.Struct, frozen=True, kw_only=True):
 class Sequence:
     """Iterate once to carry the commands out on ``world``; the attributes then say how it ended."""
 
-    def __init__(self, world: Projection, scope: Scope) -> None:
-        """Plan nothing yet."""
+    def __init__(self, world: Projection, scope: Scope, simulator: Simulator | None = None) -> None:
+        """Plan nothing yet. ``simulator``: that of a sequence on a similar world, to save time."""
         self.world, self.scope = world, scope
         self.end = ""
         self.is_complete = False
         self.verdicts: tuple[Verdict, ...] = ()
         """What the methods say of the nodes that are left."""
-        self._simulator = Simulator()
+        self.simulator = simulator or Simulator()
 
     def __iter__(self) -> Iterator[document.Command]:
         """Yield each command when it has been carried out."""
@@ -81,8 +81,8 @@ class Sequence:
 
     def _look(self) -> Look:
         view, moment = self.world.freeze(), self.world.moment
-        self._simulator.rests.clear()
-        look = Look(view, moment, self._simulator, doubtful.doubts(view, {}, moment))
+        self.simulator.rests.clear()
+        look = Look(view, moment, self.simulator, doubtful.doubts(view, {}, moment))
         look.roster.narrow(self.scope.has)
         return look
 
