@@ -83,7 +83,11 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
     help="Plan on through idle times up to this: an empty node's TTL, consolidateAfter, or the "
     "half hour in which moved workloads are left alone.",
 )
-@click.option("--all-blockers", is_flag=True, help="Simulate every blocker, however long it takes.")
+@click.option(
+    "--all-blockers",
+    is_flag=True,
+    help="Plan again without each blocker, for the exact saving that its what-if shows. Slower.",
+)
 @_repeated(
     "--set",
     "edits",

@@ -31,7 +31,12 @@ def render(plan: Plan) -> str:
     # Without "<" nothing in the data can end its script element or open a comment.
     data = json.dumps(_data(plan), separators=(",", ":")).replace("<", "\\u003c")
     return Template(skeleton).substitute(
-        style=style, script=script, data=data, style_hash=_hash(style), script_hash=_hash(script)
+        style=style,
+        script=script,
+        data=data,
+        style_hash=_hash(style),
+        script_hash=_hash(script),
+        about_blockers=sentences.about_blockers(plan),
     )
 
 

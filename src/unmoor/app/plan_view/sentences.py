@@ -231,6 +231,17 @@ def _budget(one: document.BudgetUse) -> str:
     return f"{one.kind} {one.name}: uses {one.used:,}, allows {one.allowed:,} at once{turns}"
 
 
+def about_blockers(plan: Plan) -> str:
+    """Say under which conditions the blockers' savings hold."""
+    text = "What lifting each one alone would save on top of this plan, with the same --wait"
+    if all(one.is_replanned for one in plan.blockers):
+        return f"{text}: the difference to a whole plan without it."
+    return (
+        f"{text}. Estimated by lifting it after the last command; if the plan is not cut short,"
+        " --all-blockers gives the exact figure for lifting it now."
+    )
+
+
 def worth(plan: Plan, blocker: document.Blocker) -> str:
     """Say what lifting this blocker alone would save on top of the plan."""
     if blocker.saving_per_month is None:

@@ -229,7 +229,7 @@ def _elided(name: str, most: int | None) -> str:
 def _blockers(out: _Printer, plan: Plan) -> None:
     if not plan.blockers:
         return
-    out.heading("Blockers, by money", "What lifting each one alone would save on top of this plan.")
+    out.heading("Blockers, by money", sentences.about_blockers(plan))
     for number, one in enumerate(out.first(plan.blockers, NOTED_MAX, "blocker"), 1):
         out.say(f"{one.kind} {one.name}: {sentences.worth(plan, one)}", f"{number:3}. ", "bold")
         nodes = sentences.some(one.nodes, out.limit(NAMED_MAX))

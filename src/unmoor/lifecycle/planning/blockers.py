@@ -1,7 +1,8 @@
 """What could a person lift, and what would that save on top of the plan?
 
 Each blocker is lifted alone, on a copy of the cluster as the plan leaves it, and the plan goes on
-for the nodes that it kept. Workloads may move again there: that wait ends by itself.
+for the nodes that it kept. That is a quick estimate. ``Scope.prices_all`` lifts it before the first
+command and plans everything again, which is what a what-if does.
 
 Must not: call something a blocker that no verdict of the methods gives as a reason.
 """
@@ -17,7 +18,7 @@ from msgspec.structs import replace
 
 from unmoor.lifecycle.planning.commands import per_hour, per_month
 from unmoor.lifecycle.planning.document import Blocker
-from unmoor.lifecycle.planning.projection import Projection
+from unmoor.lifecycle.planning.projection import BY_TIME, Projection
 from unmoor.lifecycle.planning.sequence import Sequence
 from unmoor.model import kinds, names
 from unmoor.model.base import Object
@@ -33,10 +34,7 @@ NODE_LOOKS = 4_000
 LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (0.0, "lower it"),
-    "unmoor.movedWorkloadRespect": (
-        0.0,
-        "it lapses; --wait 1h shows the saving, which may be less",
-    ),
+    "unmoor.movedWorkloadRespect": (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
     "unmoor.replacedTypeRespect": (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
@@ -57,8 +55,10 @@ class _Cause(NamedTuple):
 _Lift = Callable[[Projection], None]
 
 
-def ranked(ended: Sequence, progress: Callable[[str], None]) -> tuple[Blocker, ...]:
-    """Return the blockers of a sequence that has ended: the simulated ones first, by money."""
+def ranked(
+    first: Projection, ended: Sequence, progress: Callable[[str], None]
+) -> tuple[Blocker, ...]:
+    """Return the blockers of a sequence that began at ``first``, simulated ones first, by money."""
     world = ended.world
     kept, lifts = _gathered(world, ended.verdicts)
     freed = _freed(kept)
@@ -68,17 +68,23 @@ def ranked(ended: Sequence, progress: Callable[[str], None]) -> tuple[Blocker, .
     # Settings keep many nodes and take many looks, so they get what the others leave.
     for cause in sorted(kept, key=lambda one: (one.kind == SETTING, -(most[one] or 0), one)):
         saving, is_simulated = most[cause], not freed[cause]
-        if saving and (looks > 1 or ended.scope.prices_all):
-            progress(f"blocker {len(found) + 1} of {len(kept)}: {cause.kind} {cause.name}")
+        progress(f"blocker {len(found) + 1} of {len(kept)}: {cause.kind} {cause.name}")
+        exact = None if saving is None else _replanned(first, ended, lifts[cause])
+        if exact is not None:
+            saving, is_simulated = exact, True
+        elif saving and (looks > 1 or ended.scope.prices_all):
             steps = len(freed[cause]) + 1 if ended.scope.prices_all else looks
-            more = _lifted(ended, lifts[cause], freed[cause], steps)
+            scope = replace(ended.scope, deleted=(), steps=steps)
+            # Such a setting is lifted for all nodes; a narrower search would find other commands.
+            if not (ended.is_complete and cause.reason is Reason.NOT_WORTH_IT):
+                scope = replace(scope, nodes=frozenset(freed[cause]))
+            more = Sequence(_lifted(world, lifts[cause]), scope, ended.simulator)
             savings = [one.saving_per_hour for one in more]
             looks -= len(savings) + 1
             if more.is_complete:
                 saving, is_simulated = total(savings), True
-        found.append(
-            Blocker(*cause, tuple(kept[cause]), per_hour(saving), per_month(saving), is_simulated)
-        )
+        money = per_hour(saving), per_month(saving)
+        found.append(Blocker(*cause, tuple(kept[cause]), *money, is_simulated, exact is not None))
     return tuple(sorted(found, key=_rank))
 
 
@@ -97,13 +103,25 @@ def _rank(one: Blocker) -> tuple[object, ...]:
     return (saving <= 0, not one.is_simulated, -saving, -len(one.nodes), one.kind, one.name)
 
 
-def _lifted(ended: Sequence, lifts: list[_Lift], nodes: Collection[str], steps: int) -> Sequence:
-    world = Projection(ended.world, ended.world.moment)
-    world.settings = replace(world.settings, moved_workload_respect_s=0.0)
+def _lifted(original: Projection, lifts: list[_Lift]) -> Projection:
+    world = Projection(original, original.moment)
     for lift in lifts:
         lift(world)
-    scope = replace(ended.scope, nodes=frozenset(nodes), deleted=(), steps=steps)
-    return Sequence(world, scope, ended.simulator)
+    return world
+
+
+def _replanned(first: Projection, ended: Sequence, lifts: list[_Lift]) -> float | None:
+    """USD per hour by which a new plan ends lower; None if not asked for, or one is cut short."""
+    if not (ended.scope.prices_all and ended.is_complete):
+        return None
+    again = Sequence(_lifted(first, lifts), ended.scope)
+    again.world.mark(BY_TIME)
+    list(again)
+    old, new = (
+        sum(one.price_of(node) or 0.0 for node in one.sorted(kinds.NODES))
+        for one in (ended.world, again.world)
+    )
+    return old - new if again.is_complete else None
 
 
 def _gathered(
@@ -220,7 +238,12 @@ def _dropping(obj: Object) -> _Lift:
 
 
 def _removing(obj: Object, *annotations: str) -> _Lift:
-    return lambda world: world.annotate(obj, dict.fromkeys(annotations))
+    def lift(world: Projection) -> None:
+        # Before the first command the object may be elsewhere, or not exist yet.
+        if there := world.all(kinds.KINDS[kinds.KIND_OF[type(obj)]]).get(obj.key):
+            world.annotate(there, dict.fromkeys(annotations))
+
+    return lift
 
 
 def _setting(key: str, value: object) -> _Lift:

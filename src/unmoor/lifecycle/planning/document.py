@@ -130,7 +130,9 @@ class Blocker(Part):
     """Something that a person can lift, the nodes that it keeps, and what lifting it would save.
 
     The saving is on top of the plan's, for lifting this blocker alone. Unless it isSimulated, it is
-    an upper limit: the price of the nodes that nothing else keeps.
+    an upper limit: the price of the nodes that nothing else keeps. If it isReplanned, it is the
+    difference to a whole plan without the blocker, and may be negative. Otherwise it is an
+    estimate, for lifting the blocker after the last command.
     """
 
     kind: str
@@ -141,6 +143,7 @@ class Blocker(Part):
     saving_per_hour: float | None
     saving_per_month: float | None
     is_simulated: bool
+    is_replanned: bool = False
 
 
 class Pod(Part):

@@ -55,7 +55,7 @@ def plan_of(
         before=before,
         after=_totals(sequence.world),
         bound=_bound(first, commands) if before.price_per_hour else None,
-        blockers=blockers.ranked(sequence, progress),
+        blockers=blockers.ranked(first, sequence, progress),
         nodes=tuple(_nodes(first, sequence, commands)),
         is_complete=sequence.is_complete,
         end=sequence.end + _rest_of_roll(sequence, commands),
