@@ -110,6 +110,12 @@ LAST_POD_EVENT = "converted.unmoor.dev/last-pod-event"
 """On a Machine: when a pod last came to its node or left it (RFC 3339)."""
 EXPIRE_AFTER = "converted.unmoor.dev/expire-after"
 """On a Machine: its own lifetime, which overrides its Provisioner's; a duration, or "Never"."""
+MIN_VALUES = "converted.unmoor.dev/min-values"
+"""On a Provisioner: the ``minValues`` of its requirements, as ``key=number,key=number``."""
+MAX_NODES = "converted.unmoor.dev/max-nodes"
+"""On a Provisioner: ``limits.nodes``."""
+MIN_NODES = "converted.unmoor.dev/min-nodes"
+"""On a Provisioner, and in a dump on its nodes: the minimum size of the node group."""
 
 # Ours.
 MANAGED_BY = "unmoor.dev/managed-by"

@@ -19,11 +19,16 @@ from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.wording import counted
-from unmoor.policy import allowance, candidates, rolling
+from unmoor.policy import (
+    allowance,
+    candidates,
+    pool_bounds,
+    rolling,
+)
 from unmoor.policy.candidates import BLOCKED
 from unmoor.policy.command import Candidate, Found, Judged, Proposal, proposal, refused
 from unmoor.policy.look import Look
-from unmoor.policy.removal import Removal
+from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.second_thoughts import backed_off
 from unmoor.policy.simulation import Outcome
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -74,21 +79,24 @@ def propose(
             refusals[one.node.uid] = refused(one, way.method, Reason.TYPES_UNKNOWN, message)
             continue
         outcome = look.simulation.without([one.node.name])
-        if outcome.is_possible and (waits := backed_off(look, _removal(one, outcome), way.method)):
+        if outcome.is_possible and (waits := _held_back(look, way, one, outcome)):
             message = f"{way.method} is blocked: {waits.message}"
             refusals[one.node.uid] = _told(one, way.method, waits.reason, message)
             continue
         if outcome.is_possible:
             steered = rolling.steered(look, way.method, wants, [one.node.name], outcome)
-            outcome = outcome if backed_off(look, _removal(one, steered), way.method) else steered
+            outcome = outcome if _held_back(look, way, one, steered) else steered
             reason = f"{why[one.node.uid]}; {_what_it_takes(one, len(outcome.machines))}"
             return proposal(_without(found, refusals), [one], reason, outcome.plan)
         refusals[one.node.uid] = _no_place(one, way, look.why_not(outcome))
     return proposal(_without(found, refusals), (), "")
 
 
-def _removal(candidate: Candidate, outcome: Outcome) -> Removal:
-    return Removal((candidate,), outcome.plan, None, None)
+def _held_back(look: Look, way: Way, candidate: Candidate, outcome: Outcome) -> Refused | None:
+    if words := pool_bounds.why_not_launched(look, [candidate], outcome.machines):
+        return Refused(Reason.POOL_BOUND, words)
+    removal = Removal((candidate,), outcome.plan, None, None)
+    return backed_off(look, removal, way.method)
 
 
 def _hopeless(look: Look, way: Way, allowed: Sequence[Candidate]) -> dict[str, Verdict]:

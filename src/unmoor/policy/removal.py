@@ -21,7 +21,7 @@ from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.money import usd_per_h
 from unmoor.model.requirement import IN, Requirement, Requirements
-from unmoor.policy import balance, worth
+from unmoor.policy import balance, pool_bounds, worth
 from unmoor.policy.command import Candidate
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Outcome, Simulation
@@ -121,6 +121,9 @@ def judged(
 
 
 def _weighed(look: Look, removal: Removal) -> Removal | Refused:
+    for why_not in (pool_bounds.why_not_shrunk, pool_bounds.why_not_launched):
+        if words := why_not(look, removal.nodes, removal.plan.machines):
+            return Refused(Reason.POOL_BOUND, words)
     words = balance.why_not(look, removal.nodes, removal.saving_usd_per_h)
     return Refused(Reason.NOT_WORTH_IT, words) if words else removal
 

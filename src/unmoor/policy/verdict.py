@@ -66,6 +66,8 @@ class Reason(StrEnum):
     """As many nodes of its provisioner as its budgets allow are going already."""
     AT_LIMIT = "at-limit"
     """As many nodes as a setting allows go at once: which, how many, and how many go."""
+    POOL_BOUND = "pool-bound"
+    """It would break a NodePool's minValues or limits.nodes, or a node group's minimum size."""
     # Emptiness (001:53).
     NOT_CONFIGURED = "not-configured"
     NOT_EMPTY = "not-empty"

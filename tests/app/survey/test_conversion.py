@@ -144,7 +144,6 @@ def test_v1_requirements_narrow_the_replacement() -> None:
     a["metadata"]["labels"][maker] = "intel"
     survey = surveyed(pool({"requirements": wanted}), a, claim, pod("p", "a"))
     assert offered(survey) == ("m5.xlarge",)
-    assert "minValues" in survey.left_out[0].problem
     assert "catalogue prices are those of us-east-1, not of eu-west-1" in survey.notes
 
 

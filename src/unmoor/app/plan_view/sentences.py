@@ -38,6 +38,7 @@ HOLDING = {
     Reason.DO_NOT_EVICT,
     Reason.DO_NOT_DISRUPT,
     Reason.PAUSED,
+    Reason.POOL_BOUND,
 }
 """Reasons by which a budget or an annotation keeps a node that a method wants."""
 BOUNDS = {"linear-program": "a linear program", "resources": "the plain resource bound"}

@@ -26,7 +26,7 @@ from unmoor.model.instance import InstanceType
 from unmoor.model.moment import Moment, utc
 from unmoor.model.observation import Answer, Asked
 from unmoor.model.snapshot import Identity
-from unmoor.model.wording import counted, joined
+from unmoor.model.wording import joined
 from unmoor.policy.ownership import about_our_name, scheme_of
 from unmoor.runtime.store import Store
 
@@ -134,8 +134,7 @@ def _convert(
     if not has_pools:
         for machine in store.sorted(kinds.MACHINES):
             store.drop(kinds.MACHINES, machine)
-        groups = counted(node_groups.convert(store), "node group")
-        return [f"{groups} inferred from labels, with consolidation on and no minimum size"]
+        return [node_groups.convert(found, store)]
     karpenter.convert(found, store, types)
     return [
         consolidation_hint(one.name)

@@ -18,6 +18,7 @@ from unmoor.app.survey.anonymising import Anonymiser
 from unmoor.app.survey.assembly import UNDATED
 from unmoor.app.survey.documents import Header
 from unmoor.app.survey.inventory import PROGRESS_OBJECTS, READ, Inventory
+from unmoor.app.survey.node_groups import minimum_sizes
 from unmoor.app.survey.result import LeftOut
 from unmoor.app.survey.slimming import slim
 from unmoor.model import kinds, names
@@ -58,10 +59,14 @@ def text_of(found: Inventory, anonymiser: Anonymiser | None = None) -> bytes:
 
 def _bodies(found: Inventory, doing: str) -> Iterator[JSON]:
     objects = ((kind, obj) for kind, resource in READ.items() for obj in found.sorted(resource))
+    minimums = minimum_sizes(found)  # the status itself is free text, full of names
     for count, (kind, obj) in enumerate(objects):
         if count % PROGRESS_OBJECTS == 0:
             found.progress(f"{doing}: {count:,} of {len(found):,} objects")
-        yield slim(found, kind, obj)
+        body = slim(found, kind, obj)
+        if kind == kinds.NODES.kind and obj.name in minimums:
+            body["metadata"].setdefault("annotations", {})[names.MIN_NODES] = minimums[obj.name]
+        yield body
 
 
 def _changed_hashes(found: Inventory, anonymiser: Anonymiser | None) -> dict[str, str]:

@@ -33,6 +33,7 @@ READ: dict[str, Resource[Any]] = {
 }
 """The kinds that are read, by name."""
 UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+AUTOSCALER_STATUS = "cluster-autoscaler-status"
 PROGRESS_OBJECTS = 2_000
 PLAUSIBLE_YEARS = range(2000, 2200)
 """A time outside these is a placeholder, and does not date a dump."""
@@ -99,6 +100,8 @@ class Inventory:
         """Kinds that were asked for, so that having none means that there are none."""
         self.refused: dict[str, str] = {}
         """Kinds that the server did not list, and why."""
+        self.autoscaler_status = ""
+        """The text of cluster-autoscaler's status ConfigMap."""
         self.taken_at: datetime | None = None
         self.newest: datetime | None = None
         self._keeps_raw = keeps_raw
@@ -156,6 +159,8 @@ class Inventory:
         obj: Object | Broken = self._codecs[kind].one(text)
         key = obj.ref.key if isinstance(obj, Broken) else obj.key
         if kind == "ConfigMap" and key != self.settings_key:
+            if key[1] == AUTOSCALER_STATUS and isinstance(obj, kinds.CONFIG_MAPS.type):
+                self.autoscaler_status = obj.data.get("status", "")
             return None
         if kind == "Lease" and key[0] != names.NODE_LEASES:
             return None

@@ -25,8 +25,10 @@ from unmoor.model.machine import READY, Machine, MachineSpec, MachineStatus, Tem
 from unmoor.model.moment import rfc3339
 from unmoor.model.node_template import AMI_FAMILIES, AWSNodeTemplate, AWSNodeTemplateSpec
 from unmoor.model.provisioner import Consolidation, Limits, Provisioner, ProvisionerSpec
+from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
 from unmoor.model.validation import cut
+from unmoor.policy.pool_bounds import values_of
 from unmoor.runtime.store import Store
 
 NEVER = "Never"
@@ -111,6 +113,7 @@ def _provisioner(found: Inventory, pool: v1.NodePool, types: Sequence[InstanceTy
     annotations = {
         names.CONVERTED_FROM: names.FROM_NODE_POOL,
         names.BUDGETS: msgspec.json.encode(disruption.budgets).decode(),
+        **_bounds(found, pool, types),
     }
     if after_s:
         annotations[names.CONSOLIDATE_AFTER] = disruption.consolidate_after
@@ -125,10 +128,25 @@ def _report_unsupported(found: Inventory, pool: v1.NodePool) -> None:
         found.report(pool, "consolidationPolicy Balanced is planned as WhenEmptyOrUnderutilized")
     elif policy not in {WHEN_EMPTY, *CONSOLIDATING}:
         found.report(pool, f"consolidationPolicy {cut(policy)!r} is unknown: consolidation is off")
-    if any(one.min_values for one in pool.spec.template.spec.requirements):
-        found.report(pool, "minValues is not applied: a replacement may list fewer instance types")
-    if "nodes" in pool.spec.limits:
-        found.report(pool, "limits.nodes is not applied")
+
+
+def _bounds(found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]) -> dict[str, str]:
+    """The annotations that ``policy.pool_bounds`` obeys."""
+    pairs = []
+    for one in (one for one in pool.spec.template.spec.requirements if one.min_values):
+        if values_of(types, key := names.normalised(one.key)):
+            pairs.append(f"{key}={one.min_values}")
+        else:
+            found.report(pool, f"minValues of {cut(key)} is not applied: no known type has it")
+    annotations = {names.MIN_VALUES: ",".join(pairs)} if pairs else {}
+    if (limit := pool.spec.limits.get("nodes")) is not None:
+        try:
+            most = resources.parse_resources({"nodes": limit})["nodes"]
+        except QuantityError:
+            most = 0
+            found.report(pool, f"limits.nodes is {cut(str(limit))!r}, taken as 0: write a number")
+        annotations[names.MAX_NODES] = str(most)
+    return annotations
 
 
 def _limits(found: Inventory, pool: v1.NodePool) -> Limits | None:

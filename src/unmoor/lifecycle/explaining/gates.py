@@ -57,7 +57,11 @@ PROTECTION = (
 OF_A_METHOD = (
     Row("mode", "it acts, and does not only observe", (Reason.OBSERVED,)),
     Row(NODE_BUDGET, "", (Reason.BUDGET_SPENT, Reason.AT_LIMIT)),
-    Row(PLACEMENT, "every pod has a place", (Reason.NO_PLACE, Reason.TYPES_UNKNOWN)),
+    Row(
+        PLACEMENT,
+        "every pod has a place",
+        (Reason.NO_PLACE, Reason.TYPES_UNKNOWN, Reason.POOL_BOUND),
+    ),
     Row(
         SAVING,
         "it pays",
@@ -83,6 +87,7 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
     Reason.BUDGET_SPENT: f"raise the budget in {names.BUDGETS}; NotReady nodes use it up too",
     Reason.AT_LIMIT: "raise that setting, or wait for the nodes that are going",
+    Reason.POOL_BOUND: "relax that bound",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
     Reason.NO_PLACE: "make room for these pods, or relax their constraints",
     Reason.TYPES_UNKNOWN: "give instance types and prices with --prices",

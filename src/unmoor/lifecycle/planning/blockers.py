@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
+from itertools import product
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -43,6 +44,12 @@ LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
 }
 """Settings that refusals name: the value that lifts each, and the remedy."""
 SETTING = "Setting"
+BOUNDS = {
+    "minValues": names.MIN_VALUES,
+    "limits.nodes": names.MAX_NODES,
+    "minimum": names.MIN_NODES,
+}
+"""What refusals call each bound of a pool, and the annotation that holds it."""
 
 
 class _Cause(NamedTuple):
@@ -144,6 +151,7 @@ def _gathered(
         for cause, lift in (
             *_of_pods(world, candidate),
             *_of_annotations(world, candidate),
+            *_of_bounds(world, said[node.name]),
             *_of_settings(provisioner, said[node.name]),
         ):
             if cause.reason in reasons:
@@ -197,6 +205,15 @@ def _of_annotations(world: Projection, candidate: Candidate) -> Iterator[tuple[_
                 yield cause, _without_empty_ttl(provisioner)  # which is what WhenEmpty becomes
             else:
                 yield cause, _removing(provisioner, key)
+
+
+def _of_bounds(world: Projection, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
+    """The pool that a refusal names may be the replacement's, not the node's."""
+    for message in (one.message for one in said if one.reason is Reason.POOL_BOUND):
+        for pool, (word, key) in product(world.sorted(kinds.PROVISIONERS), BOUNDS.items()):
+            if word in message and f" {pool.name} " in message and key in pool.metadata.annotations:
+                cause = _Cause(_kind(pool), pool.name, Reason.POOL_BOUND, f"relax its {word}")
+                yield cause, _removing(pool, key)
 
 
 def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
