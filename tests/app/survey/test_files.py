@@ -17,6 +17,7 @@ from unmoor.model import kinds
 from unmoor.model.base import JSON
 
 NODES, PODS = [node("a"), node("b")], [pod("p", "a"), pod("q", "b", cpu=0.5)]
+PODS[-1]["metadata"]["namespace"] = "kube-system"
 ITEMS = [obj("PodDisruptionBudget", "none"), *NODES, *PODS]
 TEXT = listed(*ITEMS)
 
@@ -163,10 +164,10 @@ def test_a_selection_of_a_namespace_s_pods_is_not_safe() -> None:
     assert not survey.is_safe
 
 
-def test_one_namespace_alone_is_pointed_out() -> None:
-    elsewhere = obj("Pod", "dns", {"namespace": "kube-system"})
-    assert "without -A" in str(surveyed(*ITEMS).warnings())
-    assert "without -A" not in str(surveyed(*ITEMS, elsewhere).warnings())
+def test_one_namespace_alone_is_not_safe() -> None:
+    alone, whole = surveyed(*ITEMS[:-1]), surveyed(*ITEMS)
+    assert ("without -A" in str(alone.warnings()), alone.is_safe) == (True, False)
+    assert ("without -A" in str(whole.warnings()), whole.is_safe) == (False, True)
 
 
 @pytest.mark.parametrize("odd", [{"cpu": "1,5"}, {"priority": "high"}])

@@ -52,7 +52,13 @@ def dump(
     Only lists objects. Secrets are never requested; environment variables, commands and user data
     are not saved. Read the result with --from.
     """
-    from unmoor.app.survey import assembly, dumping, offerings, verification  # noqa: PLC0415
+    from unmoor.app.survey import (  # noqa: PLC0415
+        assembly,
+        dumping,
+        gaps,
+        offerings,
+        verification,
+    )
 
     if file == STDOUT and sys.stdout.isatty():
         raise click.UsageError("name a FILE, as in cluster.json.gz, or redirect the output")
@@ -71,7 +77,9 @@ def dump(
         facts = {"file": file, "objects": len(found), "bytes": size, "anonymised": anonymise}
         print_json(survey.summary() | facts | {"verifiedCommands": verified})
         return
-    for line in replace(survey, notes=()).warnings():
+    for line in replace(
+        survey, notes=tuple(filter(None, [gaps.about_namespaces(found)]))
+    ).warnings():
         click.echo(f"warning: {line}", err=True)
     said = f"wrote {counted(len(found), 'object')} ({size:,} bytes)"
     said += "" if file == STDOUT else f" to {file}"

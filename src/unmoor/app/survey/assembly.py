@@ -106,6 +106,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         notes.append(f"ignored, as plans do not depend on them: {ignored}")
     left_out = tuple(found.left_out)
     del found.left_out[reported:]
+    about_namespaces = gaps.about_namespaces(found)
     return Survey(
         store=store,
         moment=moment,
@@ -115,8 +116,9 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         prices=offer.prices,
         left_out=left_out,
         unread=gaps.unread(found),
-        notes=tuple(filter(None, (*notes, gaps.about_namespaces(found), *about_prices))),
+        notes=tuple(filter(None, (about_namespaces, *notes, *about_prices))),
         raw=found.raw,
+        is_one_namespace=bool(about_namespaces),
     )
 
 

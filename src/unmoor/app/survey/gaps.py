@@ -135,7 +135,7 @@ def about_namespaces(found: Inventory) -> str:
         return ""
     return (
         f"all pods are in namespace {min(seen)!r}: if they were listed without -A, nodes look "
-        "emptier than they are and no saving is safe"
+        "emptier than they are; list them with -A, or use `unmoor dump` on the cluster"
     )
 
 

@@ -65,6 +65,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     ``source``: the files or the server. ``types``: what is on sale, as recorded in the store.
     ``prices``: the name of the price book, or "unknown". ``notes``: assumptions that were made.
     ``raw``: the JSON of each object by kind and key, if it was asked for.
+    ``is_one_namespace``: the pods look as if they were listed without ``-A``.
     """
 
     store: Store
@@ -77,10 +78,13 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     unread: tuple[Unread, ...] = ()
     notes: tuple[str, ...] = ()
     raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
+    is_one_namespace: bool = False
 
     @property
     def is_safe(self) -> bool:
         """True when nothing is missing that could forbid a command, so savings may be relied on."""
+        if self.is_one_namespace:
+            return False
         return all(one.is_safe for one in self.unread) and all(one.is_safe for one in self.left_out)
 
     def warnings(self) -> list[str]:
