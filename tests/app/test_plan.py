@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import jsonschema_rs
 import pytest
 from click.testing import CliRunner, Result
 
+from tests.app.survey.dumps import ROOM, claimed, listed, pod, pool
 from tests.plans.dumps import N100
 from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
@@ -44,8 +46,8 @@ def test_the_json_follows_the_published_schema_and_adds_up() -> None:
         (f"--set {GENERAL}.weight=7", None),
         (f"--set {GENERAL}.labels.example.com/team=7", "example.com/team"),
         (f'--set {GENERAL}.startupTaints[0]={{"key":"a","effect":"NoSchedule"}}', "startupTaints"),
-        (f"--set {GENERAL}.ttlSecondsUntilExpired=60", "(60 s)"),
-        ("--at +2400h", "ttlSecondsUntilExpired"),
+        (f"--set {GENERAL}.ttlSecondsUntilExpired=60", "(1m)"),
+        ("--at +99.5d12h", "ttlSecondsUntilExpired"),
         (f"--set {GENERAL}.ttlSecondsUntilExpired=null --at +2400h", None),
         ("--image ami-new", "-> ami-new"),
         ("--set settings.featureGates.driftEnabled=false --image ami-new", None),
@@ -76,6 +78,8 @@ def test_what_an_edit_rolls(what_if: str, reason: str | None) -> None:
         ("--delete pdb/shop/kart", 'did you mean "shop/cart"?'),
         ("--image nobody=ami-1", 'no node template in use "nobody"'),
         ("--at 2001-01-01", "not within ten years after the input"),
+        ("--at +1.2.3d", "is no time"),
+        ("dump.json", "write --from dump.json"),
         ("--at soon", "is no time"),
         ("--node nobody", 'there is no node "nobody"'),
     ],
@@ -101,9 +105,67 @@ def test_the_remedy_for_consolidation_names_both_fields() -> None:
 
 
 def test_a_hint_that_was_followed_is_not_repeated() -> None:
-    edit = "provisioner/default.spec.consolidation.enabled=true"
+    edit = "nodepool/default.spec.disruption.consolidateAfter=0s"
+    policy = "nodepool/default.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
     call = ["plan", "--from", str(N100), "--method", "drift", "-o", "json"]
 
-    for more in ([], ["--set", edit]):
+    for more in ([], ["--set", edit, "--set", policy]):
         warnings = json.loads(CliRunner().invoke(main, call + more).stdout)["warnings"]
         assert any(edit in line for line in warnings) == (not more)
+
+
+def of_a_pool(*arguments: str) -> Result:
+    dump = listed(pool(), *claimed("a"), pod("p", "a"))
+    return CliRunner().invoke(
+        main, ["plan", "--from", "-", *arguments], dump, catch_exceptions=False
+    )
+
+
+@pytest.mark.parametrize(
+    ("edit", "code", "said"),
+    [
+        ("weight=3", 0, "a (consolidation)"),
+        ("disruption.consolidateAfter=Never", 0, "No command"),
+        ("disruption.consolidationPolicy=WhenEmpty", 0, "No command"),
+        ("disruption.budgets[0].nodes=0", 0, "budget-spent"),
+        ("limits.nodes=0", 0, "pool-bound"),
+        ("template.spec.expireAfter=1h", 0, "a (expiration)"),
+        ("template.metadata.labels.acme.io/team=x", 0, "a (drift)"),
+        ("consolidation.enabled=false", 0, "No command"),
+        ("disruptoin.consolidateAfter=1m", 2, 'did you mean "disruption"?'),
+        ("disruption.consolidateAfter=soon", 2, "write a duration"),
+        ("weight=heavy", 2, 'nodepool/main: spec.weight cannot be "heavy"'),
+    ],
+)
+def test_a_node_pool_is_edited_by_its_own_fields(edit: str, code: int, said: str) -> None:
+    result = of_a_pool("--steps", "2", "--set", f"nodepool/main.spec.{edit}")
+
+    assert result.exit_code == code
+    assert said in result.output
+
+
+def test_whom_it_predicts_is_said_once() -> None:
+    assert " ".join(of_a_pool().stdout.split()).count("predicts unmoor") == 1
+
+
+def test_without_a_kubeconfig_a_dump_is_suggested() -> None:
+    result = CliRunner().invoke(main, ["plan"], env={"KUBECONFIG": "/nonexistent"})
+
+    assert result.exit_code == 1
+    assert "--from FILE" in result.stderr
+
+
+def test_a_replacement_is_priced_in_its_cheapest_and_its_dearest_zone(tmp_path: Path) -> None:
+    def sold(name: str, cpu: str, **prices: float) -> object:
+        offerings = [
+            {"zone": f"eu-west-1{zone}", "capacityType": "on-demand", "price": price}
+            for zone, price in prices.items()
+        ]
+        return {"name": name, "resources": ROOM | {"cpu": cpu}, "offerings": offerings}
+
+    path = tmp_path / "types.json"
+    path.write_text(json.dumps([sold("m5.2xlarge", "8", a=1), sold("small", "2", a=0.2, b=0.3)]))
+    said = " ".join(of_a_pool("--prices", str(path)).stdout.split())
+
+    assert "(0.8000 USD/h), unverified in the dearest zone" in said
+    assert "assume: might save 511 USD a month (0.7000 USD/h)" in said

@@ -14,6 +14,8 @@ from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
+pytestmark = pytest.mark.e2e
+
 SAMPLE = ROOT / "examples/sample-cluster.json.gz"
 ROUNDING_USD = 0.02
 

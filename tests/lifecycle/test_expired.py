@@ -60,7 +60,7 @@ def test_t120_it_is_looked_at_again_when_it_ends() -> None:
     world.wait(100)
     assert expired(world)
     (found,) = [c for c in the_machine(world).status.conditions if c.type == MACHINE_EXPIRED]
-    assert found.message == f"at {rfc3339(at(100))} it was 200 s old (ttlSecondsUntilExpired)"
+    assert found.message == f"at {rfc3339(at(100))} it was 3m20s old (ttlSecondsUntilExpired)"
 
 
 def test_a_later_look_at_one_that_has_expired_writes_nothing() -> None:

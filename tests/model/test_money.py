@@ -3,6 +3,7 @@
 import pytest
 
 from unmoor.model import money
+from unmoor.model.money import monthly
 
 
 @pytest.mark.parametrize(
@@ -38,3 +39,8 @@ def test_an_amount(amount: float, said: str) -> None:
 )
 def test_a_price_and_whose_it_is(price: float | None, book: str, said: str) -> None:
     assert money.usd_per_h(price, book) == said
+
+
+def test_a_monthly_amount_has_cents_only_when_it_is_small() -> None:
+    said = [monthly(one).removesuffix(" USD a month") for one in (0, 0.3, -3.066, 1095.4)]
+    assert said == ["0", "0.30", "-3.07", "1,095"]

@@ -167,7 +167,7 @@ SAID: list[tuple[str, str, str, dict[str, str]]] = [
     (REPLACED, "info", "cordoned node", {"node": "i-", "why": "consolidation"}),
     (REPLACED, "info", "deleted node", {"node": "i-", "why": "fit elsewhere"}),
     (REPLACED, "info", "deleted machine", {"machine": "large-1"}),
-    ("expiration", "info", "deleted node", {"why": r"ttlSecondsUntilExpired \(0 s\)"}),
+    ("expiration", "info", "deleted node", {"why": r"ttlSecondsUntilExpired \(0s\)"}),
     ("drift", "info", "deleted node", {"why": "ProvisionerDrifted: annotations: nothing -> "}),
     (ODD, "info", "decided", {"pod": "odd/hindering", "because": "may keep consolidation from"}),
     (ODD, "info", "decided", {"provisioner": "typeless", "because": "is skipped: "}),

@@ -22,6 +22,7 @@ from unmoor.lifecycle.effects import Fact, Observe, Patch, describe, patch_as_se
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.base import Condition, annotated
+from unmoor.model.duration import format_duration
 from unmoor.model.machine import (
     MACHINE_DRIFTED,
     MACHINE_EMPTY,
@@ -62,7 +63,7 @@ def expiration(view: View, machine: Machine, provisioner: Provisioner, moment: M
     if moment.wall < ends:
         return Part(MACHINE_EXPIRED, wake_at=moment.at(ends))
     # No age: the same words at every look, so that nothing is written twice.
-    message = f"at {rfc3339(ends)} it was {ttl_s} s old (ttlSecondsUntilExpired)"
+    message = f"at {rfc3339(ends)} it was {format_duration(ttl_s)} old (ttlSecondsUntilExpired)"
     return Part(MACHINE_EXPIRED, conditions.true(MACHINE_EXPIRED, "TTLExpired", message))
 
 

@@ -13,6 +13,7 @@ DIGITS_LEAST = 4
 """So many significant digits are told, and as many decimals: what is small is not told as free."""
 UNKNOWN = "unknown"
 HOURS_PER_MONTH = 730
+CENTS_BELOW_USD = 10
 
 
 def usd(amount: float) -> str:
@@ -32,3 +33,13 @@ def usd_per_h(price: float | None, book: str = "") -> str:
     """Say what something costs in an hour, and whose prices that are; None: nobody knows."""
     said = f"price {UNKNOWN}" if price is None else f"{usd(price)} USD/h"
     return f"{said} ({book})" if book else said
+
+
+def dollars(amount: float) -> str:
+    """Say a monthly amount without its unit: whole dollars, and cents for a small one."""
+    return f"{amount:,.{2 if 0 < abs(amount) < CENTS_BELOW_USD else 0}f}"
+
+
+def monthly(usd_per_month: float) -> str:
+    """Say a monthly amount: ``1,095 USD a month``, ``3.07 USD a month``."""
+    return f"{dollars(usd_per_month)} USD a month"

@@ -103,7 +103,7 @@ def _homeless(view: View, moment: Moment) -> Iterator[str]:
             if one.unplaceable:
                 yield (
                     f"pod {one.unplaceable}, moved by {command.name}, has no place: make room for "
-                    f"it, or wait until {limit_s:g} s after that command"
+                    f"it, or wait until {format_duration(limit_s)} after that command"
                     f" (until {rfc3339(later(ended, limit_s))})"
                 )
                 return

@@ -9,6 +9,7 @@ Must not: set the condition (``lifecycle``).
 
 from __future__ import annotations
 
+from unmoor.model.duration import format_duration
 from unmoor.model.machine import MACHINE_EMPTY
 from unmoor.model.moment import Moment, later
 from unmoor.model.wording import counted
@@ -39,9 +40,11 @@ def wants(candidate: Candidate, moment: Moment) -> Verdict:
     if since is None:
         message = f"node {node.name} is not known to be empty"
         return refused(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)
+    ttl = format_duration(ttl_s)
     left_s = (later(since, ttl_s) - moment.wall).total_seconds()
     if moment.is_recent(since, ttl_s):  # equal counts (spec 3.3)
-        message = f"node {node.name} is empty, and goes in {left_s:.0f} s (its TTL is {ttl_s} s)"
+        left = format_duration(round(left_s))
+        message = f"node {node.name} is empty, and goes in {left} (its TTL is {ttl})"
         evidence = {"left_s": round(left_s, 1), "ttl_s": ttl_s}
         return refused(candidate, Method.EMPTINESS, Reason.TTL_RUNNING, message, **evidence)
     if candidate.pods:
@@ -49,7 +52,7 @@ def wants(candidate: Candidate, moment: Moment) -> Verdict:
         message = f"node {node.name} runs {counted(len(candidate.pods), 'pod')}: {named}"
         return refused(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)
     empty_s = round(moment.since_s(since))
-    message = f"node {node.name} has been empty for {empty_s} s (its TTL is {ttl_s} s)"
+    message = f"node {node.name} has been empty for {format_duration(empty_s)} (its TTL is {ttl})"
     return wanted(
         candidate, Method.EMPTINESS, Reason.EMPTY_FOR_TTL, message, empty_s=empty_s, ttl_s=ttl_s
     )

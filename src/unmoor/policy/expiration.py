@@ -9,6 +9,7 @@ Must not: set the condition (``lifecycle``).
 from __future__ import annotations
 
 from unmoor.model import names
+from unmoor.model.duration import format_duration
 from unmoor.model.machine import MACHINE_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy import budgets, graceful, lifetime
@@ -27,7 +28,7 @@ def propose(look: Look) -> Proposal:
     """Return one command for all expired nodes without pods, else for the one expired longest."""
     found = graceful.find(look, WAY, wants)
     why = {
-        one.node.uid: f"older than ttlSecondsUntilExpired ({_ttl_s(one)} s)"
+        one.node.uid: f"older than ttlSecondsUntilExpired ({format_duration(_ttl_s(one) or 0)})"
         for one in found.candidates
     }
     return graceful.propose(look, WAY, wants, found, why)
@@ -41,11 +42,14 @@ def wants(candidate: Candidate, moment: Moment) -> Verdict:
         return refused(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
     expired_s = graceful.age_s(candidate, MACHINE_EXPIRED, moment)
     if expired_s is None:
-        message = f"node {node.name} has not expired (its TTL is {ttl_s} s)"
+        message = f"node {node.name} has not expired (its TTL is {format_duration(ttl_s)})"
         return refused(candidate, Method.EXPIRATION, Reason.NOT_EXPIRED, message, ttl_s=ttl_s)
     if (others := graceful.others_mark(candidate, WAY)) is not None:
         return others
-    message = f"node {node.name} has been expired for {expired_s} s (its TTL is {ttl_s} s)"
+    message = (
+        f"node {node.name} has been expired for {format_duration(expired_s)} "
+        f"(its TTL is {format_duration(ttl_s)})"
+    )
     return wanted(
         candidate, Method.EXPIRATION, Reason.EXPIRED, message, expired_s=expired_s, ttl_s=ttl_s
     )

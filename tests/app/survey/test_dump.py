@@ -130,6 +130,15 @@ def test_the_verification_notices_another_plan() -> None:
         verification.compare(one, other, str)
 
 
+def test_the_verification_looks_beyond_an_empty_plan() -> None:
+    idle = (pool(consolidateAfter="Never"), *claimed("a"), *claimed("b"))
+    one, other = (surveyed(*idle, pod("p", on)) for on in "ab")
+    with pytest.raises(Failure, match="command 1 of the plan with consolidation on differs"):
+        verification.compare(one, other, str)
+    tight = surveyed(node("a"), pod("p", "a"))
+    assert verification.compare(tight, tight, str) == (1, "the plan with all nodes expired")
+
+
 def test_reading_json_imports_no_http_client(tmp_path: Path) -> None:
     call = ["dump", "--from", "-", str(tmp_path / "out.json.gz"), "-o", "json"]
     program = (

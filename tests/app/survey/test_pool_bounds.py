@@ -24,6 +24,7 @@ TYPES = {
     "operator": "In",
     "values": ["m5.large", "m5.xlarge", "m5.2xlarge"],
 }
+ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}
 TEXT = "NodeGroups:\n  Name:   {}\n  Health: Healthy (cloudProviderTarget=4 (minSize=2, maxSize=7))"
 YAML = "nodeGroups:\n- name: {}\n  health:\n    minSize: 2\n    maxSize: 7"
 UUID = "0ac5d9a1-1b2c-3d4e-5f60-0123456789ab"
@@ -45,7 +46,7 @@ def remedies(survey: Survey) -> list[str]:
     ],
 )
 def test_min_values(least: int, condition: str, expected: str) -> None:
-    flexible = pool({"requirements": [TYPES | {"minValues": least}]})
+    flexible = pool({"requirements": [TYPES | {"minValues": least}, ON_DEMAND]})
     survey = surveyed(flexible, *claimed("a", condition), pod("p", "a"))
     assert going(survey) == expected
     assert remedies(survey) == ([] if expected else ["relax its minValues"])

@@ -53,6 +53,15 @@ class Command(click.Command):
         super().__init__(*args, **kwargs)
         self.examples = examples
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Where a dump can be read, a stray argument is most likely one."""
+        if not any("--from" in one.opts for one in self.params):
+            return super().parse_args(ctx, args)
+        ctx.allow_extra_args = True
+        if (stray := super().parse_args(ctx, args)) and not ctx.resilient_parsing:
+            ctx.fail(f"unexpected argument {stray[0]!r}; to read a dump, write --from {stray[0]}")
+        return stray
+
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Show the examples as they are to be typed."""
         del ctx

@@ -75,7 +75,8 @@ def dump(
     size = _write(file, text)
     if output == "json" and file != STDOUT:
         facts = {"file": file, "objects": len(found), "bytes": size, "anonymised": anonymise}
-        print_json(survey.summary() | facts | {"verifiedCommands": verified})
+        count, plan = verified or (None, None)
+        print_json(survey.summary() | facts | {"verifiedCommands": count, "verifiedPlan": plan})
         return
     for line in replace(
         survey, notes=tuple(filter(None, [gaps.about_namespaces(found)]))
@@ -84,7 +85,7 @@ def dump(
     said = f"wrote {counted(len(found), 'object')} ({size:,} bytes)"
     said += "" if file == STDOUT else f" to {file}"
     if verified is not None:
-        said += f"; the plan is the same under pseudonyms ({counted(verified, 'command')} compared)"
+        said += f"; {verified}"
     click.echo(said, err=file == STDOUT)
 
 

@@ -15,8 +15,8 @@ import msgspec
 
 from unmoor.app.cli.command import DURATION, Command, F
 from unmoor.app.cli.source import Source, read_survey, source_options, status_line
-from unmoor.app.survey import Survey
-from unmoor.app.survey.assembly import consolidation_hint, without_gc
+from unmoor.app.survey import Survey, pool_edits
+from unmoor.app.survey.assembly import consolidation_hint, controller_note, without_gc
 from unmoor.lifecycle.planning import document, report, what_if
 from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.projection import Projection
@@ -53,7 +53,8 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
         "unmoor plan",
         "unmoor plan --from examples/sample-cluster.json.gz -o html > plan.html",
         "unmoor plan --from dump.json --image ami-new --method drift",
-        "unmoor plan --set provisioner/default.spec.ttlSecondsUntilExpired=86400 --at +12h",
+        "unmoor plan --set provisioner/default.spec.ttlSecondsUntilExpired=86400 --at +2d",
+        "unmoor plan --set nodepool/default.spec.disruption.consolidateAfter=5m",
     ),
 )
 @source_options
@@ -98,7 +99,9 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
     "--delete", "deletions", "KIND/NAME", "What if node/X, pod/NS/X or pdb/NS/X were deleted?"
 )
 @_repeated("--image", "images", "[TEMPLATE=]IMAGE", "What would roll for this new image?")
-@click.option("--at", default="", metavar="TIME", help="What if it were later? RFC 3339, or +36h.")
+@click.option(
+    "--at", default="", metavar="TIME", help="What if it were later? RFC 3339, +36h or +2d."
+)
 @click.option("-v", "--verbose", is_flag=True, help="List every command, move, risk and node.")
 @click.option(
     "-o",
@@ -141,7 +144,7 @@ def _option(flag: str) -> Iterator[None]:
 def _planned(survey: Survey, asked: _Asked) -> document.Plan:
     world = Projection(survey.store, survey.moment)
     with _option("--set"):
-        what_if.set_fields(world, asked.edits)
+        pool_edits.set_fields(world, survey, asked.edits)
     with _option("--image"):
         warnings = [line for one in asked.images for line in what_if.set_image(world, one)]
     scope = _scope(world, asked)
@@ -152,7 +155,8 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
         found = report.plan_of(world, world.moment, scope, show)
     pools = world.sorted(kinds.PROVISIONERS)
     followed = {consolidation_hint(one.name) for one in pools if one.is_consolidation_enabled}
-    about_input = [line for line in survey.warnings() if line not in followed]
+    needless = followed | {controller_note(survey.controller)}  # the plan has a field for that
+    about_input = [line for line in survey.warnings() if line not in needless]
     edits = {
         "set": asked.edits,
         "delete": asked.deletions,

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from unmoor.app.cli.command import cluster_options
+from unmoor.app.cli.command import Failure, cluster_options
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
@@ -134,12 +134,16 @@ def reading(source: Source, *, keeps_raw: bool) -> Iterator[Inventory]:
 async def _read_live(source: Source, into: Inventory) -> None:
     from unmoor.app.cluster import connected  # noqa: PLC0415 - imports aiohttp
     from unmoor.app.survey import live  # noqa: PLC0415
+    from unmoor.kube.access import ConfigError  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
     into.source = f"context {source.context}" if source.context else "the live cluster"
-    async with connected(source.kubeconfig, source.context, clock) as api:
-        await live.read(api, clock, into)
+    try:
+        async with connected(source.kubeconfig, source.context, clock) as api:
+            await live.read(api, clock, into)
+    except ConfigError as error:
+        raise Failure(f"{error}; or read a dump with --from FILE") from None
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from datetime import UTC
 
 from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.document import Command, Plan
-from unmoor.model.money import HOURS_PER_MONTH
+from unmoor.model.money import HOURS_PER_MONTH, monthly
 from unmoor.model.wording import counted, named
 from unmoor.policy.methods import METHODS
 from unmoor.policy.verdict import Reason
@@ -42,7 +42,6 @@ HOLDING = {
 }
 """Reasons by which a budget or an annotation keeps a node that a method wants."""
 BOUNDS = {"linear-program": "a linear program", "resources": "the plain resource bound"}
-CENTS_BELOW_USD = 10
 
 
 def some(names: Sequence[str], limit: int | None) -> str:
@@ -50,11 +49,6 @@ def some(names: Sequence[str], limit: int | None) -> str:
     shown = names[:limit]
     more = len(names) - len(shown)
     return ", ".join(shown) + (f" and {more:,} more" if more else "")
-
-
-def monthly(usd: float) -> str:
-    """Write a monthly amount in whole dollars, a small one with cents."""
-    return f"{usd:,.{2 if 0 < usd < CENTS_BELOW_USD else 0}f} USD a month"
 
 
 def roughly(seconds: int) -> str:
@@ -202,6 +196,7 @@ def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
         ("nodes", some(command.nodes, limit and limit * 4)),
         ("why", command.reason),
         ("price", saving(plan, command.saving_per_hour)),
+        *_at_dearest(plan, command),
         ("time", f"starts {start(command)}, takes {roughly(command.duration_seconds)}"),
         ("disrupts", cost),
     ]
@@ -218,6 +213,14 @@ def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
             kinds = sorted({one.kind for one in command.risks[limit:] if label == "risks"})
             rows.append(("", f"and {more:,} more" + (f": {', '.join(kinds)}" if kinds else "")))
     return rows
+
+
+def _at_dearest(plan: Plan, command: Command) -> Iterator[Row]:
+    amount = command.saving_at_dearest_per_hour
+    if amount is not None and (text := saving(plan, amount)) != saving(
+        plan, command.saving_per_hour
+    ):
+        yield "", f"in the dearest zone, which explain and history assume: {text}"
 
 
 def _replacement(one: document.Replacement, limit: int | None) -> str:

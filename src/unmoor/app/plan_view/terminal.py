@@ -19,7 +19,7 @@ from rich.text import Text
 
 from unmoor.app.plan_view import bars, sentences
 from unmoor.lifecycle.planning.document import Node, Plan
-from unmoor.model.money import HOURS_PER_MONTH
+from unmoor.model.money import HOURS_PER_MONTH, dollars
 from unmoor.model.names import SPOT
 from unmoor.model.wording import NAMED_MAX, counted
 
@@ -129,7 +129,7 @@ def _totals(out: _Printer, plan: Plan) -> None:
 
 
 def _month(usd_per_h: float | None) -> str:
-    return "unknown" if usd_per_h is None else f"{usd_per_h * HOURS_PER_MONTH:,.0f}"
+    return "unknown" if usd_per_h is None else dollars(usd_per_h * HOURS_PER_MONTH)
 
 
 def _commands(out: _Printer, plan: Plan) -> None:

@@ -13,6 +13,7 @@ import msgspec
 
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds, selector
+from unmoor.model.duration import format_duration
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import Affinity, PodAffinityTerm
@@ -93,7 +94,8 @@ class Watcher:
         origin = self._world.successors.origin.get(pod.key, ())
         if pod.uid in self.removed:
             if 0 < (got_s := pod.metadata.deletion_grace_period_seconds or 0) < pod.grace_s:
-                self._note(pod, Wish.GRACE, f"it got {got_s} s of {pod.grace_s} s to stop")
+                got, asked = format_duration(got_s), format_duration(pod.grace_s)
+                self._note(pod, Wish.GRACE, f"it got {got} of {asked} to stop")
         elif not workload_of(pod) or origin not in self._kept:
             return
         elif pod.node_name:

@@ -97,7 +97,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         if found.objects["NodePool"]:
             notes.append("unmoor runs this cluster, and leaves the nodes of its NodePools alone")
     else:
-        notes = [f"this predicts unmoor, not {controller}, which runs this cluster"]
+        notes = [controller_note(controller)]
         notes = notes if controller is not Controller.NONE else []
         notes += _convert(found, store, offer.types, has_pools=has_pools)
         adoption.set_conditions(store, moment)
@@ -118,15 +118,22 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         unread=gaps.unread(found),
         notes=tuple(filter(None, (about_namespaces, *notes, *about_prices))),
         raw=found.raw,
+        unconverted=found if found.objects["NodePool"] and not is_ours else None,
         is_one_namespace=bool(about_namespaces),
     )
+
+
+def controller_note(controller: Controller) -> str:
+    """Return the note for a cluster that another controller runs."""
+    return f"this predicts unmoor, not {controller}, which runs this cluster"
 
 
 def consolidation_hint(pool: str) -> str:
     """Return the note for a NodePool whose consolidation is off."""
     return (
         f"NodePool {pool} does not consolidate underutilized nodes; to see what that would "
-        f"save: unmoor plan --set provisioner/{pool}.spec.consolidation.enabled=true"
+        f"save: unmoor plan --set nodepool/{pool}.spec.disruption.consolidateAfter=0s "
+        f"--set nodepool/{pool}.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
     )
 
 
@@ -138,10 +145,16 @@ def _convert(
             store.drop(kinds.MACHINES, machine)
         return [node_groups.convert(found, store)]
     karpenter.convert(found, store, types)
+    static = {
+        one.uid for one in found.objects["NodePool"].values() if one.spec.replicas is not None
+    }
     return [
         consolidation_hint(one.name)
         for one in store.sorted(kinds.PROVISIONERS)
-        if one.converted_from and not one.is_consolidation_enabled and one.ttl_after_empty_s is None
+        if one.converted_from
+        and not one.is_consolidation_enabled
+        and one.ttl_after_empty_s is None
+        and one.uid not in static
     ]
 
 

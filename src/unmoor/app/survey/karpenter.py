@@ -46,7 +46,7 @@ def convert(found: Inventory, store: Store, types: Sequence[InstanceType]) -> No
         if store.get(kinds.NODE_TEMPLATES, node_class.name) is None:
             put(store, _template(node_class))
     for pool in found.sorted(v1.NODE_POOLS):
-        put(store, _provisioner(found, pool, types))
+        put(store, provisioner_of(found, pool, types))
     for machine in found.sorted(kinds.MACHINES):
         adopt(store, machine)
     for claim in found.sorted(v1.NODE_CLAIMS):
@@ -88,7 +88,10 @@ def _deadline(found: Inventory, obj: Object, spec: v1.NodeClaimSpec) -> dict[str
     return {names.DRAIN_DEADLINE: text} if is_set else {}
 
 
-def _provisioner(found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]) -> Provisioner:
+def provisioner_of(
+    found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
+) -> Provisioner:
+    """Convert a NodePool; what cannot be carried over is reported to ``found``."""
     template, disruption = pool.spec.template, pool.spec.disruption
     _report_unsupported(found, pool)
     after_s = _seconds(found, pool, "consolidateAfter", disruption.consolidate_after)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,6 +15,9 @@ from unmoor.model.base import JSON, Key
 from unmoor.model.instance import InstanceType
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.runtime.store import Store
+
+if TYPE_CHECKING:
+    from unmoor.app.survey.inventory import Inventory
 
 LEFT_OUT_SHOWN = 10
 
@@ -66,6 +70,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     ``prices``: the name of the price book, or "unknown". ``notes``: assumptions that were made.
     ``raw``: the JSON of each object by kind and key, if it was asked for.
     ``is_one_namespace``: the pods look as if they were listed without ``-A``.
+    ``unconverted``: what was read, if NodePools were converted from it.
     """
 
     store: Store
@@ -79,6 +84,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
     is_one_namespace: bool = False
+    unconverted: Inventory | None = None
 
     @property
     def is_safe(self) -> bool:

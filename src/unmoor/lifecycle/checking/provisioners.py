@@ -146,7 +146,7 @@ def expiry(cluster: Cluster) -> Iterator[Finding]:
         why += f"; budgets allow it {share:.0%} of the time" if share < 1 else ""
         why += f"; other expiries take {whole - load:.0%} of the time" if len(loads) > 1 else ""
         least_s = max(roll_s / share, ttl_s * whole)
-        fix = f"raise ttlSecondsUntilExpired well above {least_s:.0f} s"
+        fix = f"raise ttlSecondsUntilExpired well above {format_duration(round(least_s))}"
         called = (one.node.name for one in nodes)
         yield cluster.finding("expiry-too-short", f"provisioner/{name}", why, fix, called)
 

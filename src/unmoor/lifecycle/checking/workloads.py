@@ -12,6 +12,7 @@ from unmoor.engine.wish import required_apart
 from unmoor.lifecycle.checking.finding import Cluster, Finding
 from unmoor.model import names, resources
 from unmoor.model.base import with_meta
+from unmoor.model.duration import format_duration
 from unmoor.model.kinds import DAEMON_SETS, NODES
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -44,7 +45,8 @@ def long_grace(cluster: Cluster) -> Iterator[Finding]:
         limit_s, what, remedy = limits[pods[0].node_name]
         why = (
             f"terminationGracePeriodSeconds is {pods[0].grace_s}, but {what} of node "
-            f"{pods[0].node_name} is {limit_s:.0f} s ({counted(len(pods), 'pod')} affected)"
+            f"{pods[0].node_name} is {format_duration(round(limit_s))} "
+            f"({counted(len(pods), 'pod')} affected)"
         )
         fix = f"shorten the grace period, or {remedy}"
         yield cluster.finding("grace-exceeds-deadline", name, why, fix)

@@ -17,6 +17,7 @@ from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Sect
 from unmoor.lifecycle.explaining.focus import Focus
 from unmoor.lifecycle.explaining.node import explain_in
 from unmoor.model import resources
+from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -125,7 +126,7 @@ def _explanation(pod: Pod, outcome: str, asked: list[Gate], plan: Plan = Plan())
         facts={
             "owner": f"{owner.kind} {owner.name}" if owner else "none",
             "requests": joined(requests) or "none",
-            "grace": f"{pod.grace_s} s",
+            "grace": f"{format_duration(pod.grace_s)}",
         },
         sections=(section,),
         unplaced=(placement.unplaced(plan, pod.key),) if pod.key in set(plan.refused) else (),

@@ -12,7 +12,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.kinds import PROVISIONERS
-from unmoor.model.money import HOURS_PER_MONTH, usd_per_h
+from unmoor.model.money import HOURS_PER_MONTH, monthly, usd_per_h
 from unmoor.model.snapshot import View
 
 T = TypeVar("T")
@@ -43,7 +43,7 @@ def money(per_hour: float | None) -> str:
     """Say USD per hour, and per month: ``0.1 USD/h (73 USD a month)``."""
     if per_hour is None:
         return usd_per_h(None)
-    return f"{usd_per_h(per_hour)} ({per_hour * HOURS_PER_MONTH:,.0f} USD a month)"
+    return f"{usd_per_h(per_hour)} ({monthly(per_hour * HOURS_PER_MONTH)})"
 
 
 def translated(view: View, report: T) -> T:

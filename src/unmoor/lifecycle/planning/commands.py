@@ -17,6 +17,7 @@ from unmoor.lifecycle.planning.document import BudgetUse, Move, Risk, RiskKind
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources
 from unmoor.model.base import with_meta
+from unmoor.model.duration import format_duration
 from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -24,6 +25,7 @@ from unmoor.policy import allowance, disruption_cost, drain, methods, pods, stal
 from unmoor.policy.command import Candidate, Command
 from unmoor.policy.costs import total
 from unmoor.policy.look import Look
+from unmoor.policy.saving import saving_usd_per_h
 from unmoor.policy.verdict import Method
 
 LAUNCH_S = 60
@@ -68,6 +70,7 @@ def carried_out(
     cost = sum(disruption_cost.cost(one, world.moment) for one in going)
     grace_s = [_grace_s(world, node, pod) for node in nodes for pod in on[node.name]]
     duration_s = _duration_s(world, command, grace_s, budgets)
+    at_dearest = saving_usd_per_h(world, command)
     come = world.carry_out(command, duration_s)
     old, new = (total(map(world.price_of, some)) for some in (nodes, come.values()))
     saving = None if old is None or new is None else old - new
@@ -84,6 +87,7 @@ def carried_out(
         ),
         saving_per_hour=per_hour(saving),
         saving_per_month=per_month(saving),
+        saving_at_dearest_per_hour=per_hour(at_dearest),
         disruption_cost=round(cost, 3),
         budgets=budgets,
         risks=risks,
@@ -155,10 +159,14 @@ def _risks(
         message = f"the only ready pod of {owner.kind} {owner.name}: that is down while it moves"
         yield RiskKind.SINGLE_REPLICA, message
     if (grace_s := _grace_s(world, node, pod)) < pod.grace_s:
-        message = f"it asks for {pod.grace_s} s to stop; the drain deadline leaves {grace_s:g} s"
+        asked, left = format_duration(pod.grace_s), format_duration(grace_s)
+        message = f"it asks for {asked} to stop; the drain deadline leaves {left}"
         yield RiskKind.CUT_OFF, message
     elif grace_s >= LONG_GRACE_S:
-        yield RiskKind.LONG_GRACE, f"it may take {pod.grace_s} s to stop, and the drain waits"
+        yield (
+            RiskKind.LONG_GRACE,
+            f"it may take {format_duration(pod.grace_s)} to stop, and the drain waits",
+        )
     if owner is not None and (claims := claims_of(pod)):
         yield RiskKind.VOLUME_MOVES, f"it starts only when claim {', '.join(claims)} has followed"
     for wish in command.plan.given_up.get(pod.key, ()):

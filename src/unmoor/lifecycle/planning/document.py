@@ -91,6 +91,9 @@ class Command(Part):
     going already or that --delete names. Moves are in an order in which each is legal once all
     nodes of the command are gone. A negative savingPerHour is a cost. Every command after the first
     isEstimate: the cluster's scheduler places the pods. Times are rough, from the plan's moment.
+
+    savingPerHour prices replacements at their cheapest offering; savingAtDearestPerHour in their
+    dearest zone, as the controller does when it decides and records a command.
     """
 
     method: str
@@ -107,6 +110,7 @@ class Command(Part):
     is_estimate: bool
     start_seconds: int
     duration_seconds: int
+    saving_at_dearest_per_hour: float | None = None
 
 
 class Totals(Part):

@@ -37,7 +37,7 @@ KINDS: dict[str, Resource[Any]] = {
     "pdb": kinds.BUDGETS,
 }
 AHEAD_MAX_S = 10 * 366 * 86_400
-_EDIT = re.compile(
+EDIT = re.compile(
     r"(?P<object>[^=]+?)\.(?P<path>(?:spec|metadata)\.[^=]+)=(?P<value>.*)", re.DOTALL
 )
 _EDITABLE = ("spec.", "metadata.labels.", "metadata.annotations.")
@@ -88,7 +88,7 @@ def set_fields(world: Projection, texts: Collection[str]) -> None:
     if data:
         _set_settings(world, data)
     for text in (one for one in texts if not (one.startswith("settings.") and "=" in one)):
-        said = _EDIT.fullmatch(text)
+        said = EDIT.fullmatch(text)
         if said is None or not said["path"].startswith(_EDITABLE):
             raise WhatIfError(
                 f'"{text}": write KIND/NAME.spec.FIELD=VALUE, KIND/NAME.metadata.labels.KEY=VALUE '
@@ -96,7 +96,9 @@ def set_fields(world: Projection, texts: Collection[str]) -> None:
             )
         # A budget's status would not follow its spec: it can only be deleted.
         old = _find(world, said["object"], [one for one in KINDS if one != "pdb"])
-        edited[kinds.ref_of(old)] = new = _edited(old, said["path"], said["value"])
+        edited[kinds.ref_of(old)] = new = with_field(
+            old, said["path"], said["value"], said["object"]
+        )
         world.put(new)
     for one in edited.values():
         _validate(one)
@@ -120,8 +122,8 @@ def _validate(one: Any) -> None:
             raise WhatIfError(str(errors[0]))
 
 
-def _edited(old: Any, path: str, text: str) -> Any:
-    """The value is JSON where the field takes that, else a string; null removes the field."""
+def with_field(old: Any, path: str, text: str, called: str) -> Any:
+    """Return an edited copy. ``text`` is JSON where the field takes that; null removes it."""
     values: list[Any] = [text]
     with suppress(msgspec.MsgspecError, RecursionError):
         values.insert(0, msgspec.json.decode(text))
@@ -133,7 +135,7 @@ def _edited(old: Any, path: str, text: str) -> Any:
             return msgspec.convert(body, type(old))
         except msgspec.ValidationError as error:
             problems.append(error)
-    raise WhatIfError(f'{kinds.ref_of(old)}: {path} cannot be "{text}": {problems[0]}')
+    raise WhatIfError(f'{called}: {path} cannot be "{text}": {problems[0]}')
 
 
 def _with(body: Any, shape: inspect.Type, steps: list[str], value: Any) -> Any:
@@ -198,12 +200,13 @@ def go_to(world: Projection, text: str) -> None:
     now = world.moment.wall
     try:
         if text.startswith("+"):
-            ahead_s = duration.parse(text[1:])
+            hours = re.sub(r"^\+([0-9.]+)d", lambda days: f"+{float(days[1]) * 24:f}h", text)
+            ahead_s = duration.parse(hours[1:])
         else:
             at = datetime.fromisoformat(text)
             ahead_s = (utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()
     except ValueError:
-        raise WhatIfError(f'"{text}" is no time: write {rfc3339(now)} or +36h') from None
+        raise WhatIfError(f'"{text}" is no time: write {rfc3339(now)}, +36h or +2d') from None
     if not 0 <= ahead_s <= AHEAD_MAX_S:
         raise WhatIfError(f'"{text}" is not within ten years after the input, {rfc3339(now)}')
     world.pass_time(ahead_s)
