@@ -121,8 +121,8 @@ async def test_a_kubelet_that_comes_back_opens_its_node_again() -> None:
                 {"key": "bad", "operator": "Exists", "tolerationSeconds": 60},
                 {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 20},
             ],
-            20,
-            id="the shortest counts",
+            60,
+            id="the first that matches counts",
         ),
         pytest.param(FOR_EVER, None, id="for ever"),
     ],
@@ -140,6 +140,20 @@ async def test_taints_send_pods_away(tolerations: list[JSON], stays_s: float | N
         else:
             await cluster.until(lambda: cluster.pod("web") is None)
             assert cluster.now_s - began_s == pytest.approx(stays_s, abs=2)
+
+
+@in_virtual_time
+async def test_a_pod_that_comes_to_an_old_taint_has_all_of_its_toleration() -> None:
+    async with served() as (cluster, _):
+        stamp = cluster.clock.wall().strftime("%Y-%m-%dT%H:%M:%SZ")
+        bad = {"key": "bad", "effect": "NoExecute", "timeAdded": stamp}
+        await cluster.patch(NODES.ref("a"), {"spec": {"taints": [bad]}})
+        await cluster.wait(100)
+        minute = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60}
+        await cluster.add_pod("late", "a", tolerations=[minute])
+        await cluster.wait(55)
+        assert cluster.running("late") == ["late"]
+        await cluster.until(lambda: cluster.pod("late") is None, within_s=10)
 
 
 @in_virtual_time

@@ -225,18 +225,22 @@ def _not_ready_key(ready: Condition | None) -> str:
 
 
 def _leaves_at(pod: Pod, node: Node, moment: Moment) -> float | None:
-    """When the NoExecute taints send this pod away; None: it may stay."""
+    """When the NoExecute taints send this pod away; None: it may stay.
+
+    As in Kubernetes, the first toleration that matches a taint counts, and a pod that is younger
+    than the taint has all of its ``tolerationSeconds``.
+    """
     leaves_at: float | None = None
     for one in node.spec.taints:
         if one.effect != NO_EXECUTE:
             continue
-        covering = [t for t in pod.spec.tolerations if taint.tolerates(t, one)]
-        if not covering:
+        first = next((t for t in pod.spec.tolerations if taint.tolerates(t, one)), None)
+        if first is None:
             return moment.mono
-        limits = [t.toleration_seconds for t in covering if t.toleration_seconds is not None]
-        if limits:
+        if first.toleration_seconds is not None:
             since = one.time_added or moment.wall
-            stays_s = max(min(limits), 0) - moment.since_s(since)
+            since = max(since, pod.metadata.creation_timestamp or since)
+            stays_s = max(first.toleration_seconds, 0) - moment.since_s(since)
             leaves_at = earliest(leaves_at, moment.after(stays_s))
     return leaves_at
 
