@@ -161,6 +161,7 @@ def _bare(pod: Pod) -> Pod:
     required = node.required if node is not None else None
     affinity = None if required is None else Affinity(node_affinity=NodeAffinity(required=required))
     kept = PodSpec(
+        node_name=spec.node_name if any(one.ephemeral for one in spec.volumes) else "",
         node_selector=spec.node_selector,
         affinity=affinity,
         tolerations=spec.tolerations,

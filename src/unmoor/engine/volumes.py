@@ -6,6 +6,9 @@ first consumer goes where its class may make a volume; one that is to be bound a
 yet keeps its pod waiting, wherever. One that only happens to be called as the claim of a volume of
 the pod's own is somebody else's, and keeps it waiting, too: nobody would let the pod use it.
 
+A generic ephemeral volume is deleted with its pod. So a pod that has a node, and is to move, may go
+wherever the class makes the volume of its successor, if the class waits for the first consumer.
+
 Must not: choose a volume for a claim. A class that makes none ("no-provisioner") is refused until
 somebody has bound the claim: which of the volumes it would get, nobody can promise.
 """
@@ -17,6 +20,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from unmoor.model import names
+from unmoor.model.base import with_meta
 from unmoor.model.kinds import CLAIMS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.node_selector import FIELD_NAME, NodeSelectorTerm
 from unmoor.model.pod import Pod
@@ -125,9 +129,11 @@ def _need(pod: Pod, name: str, own: str, view: View) -> Need:
     if own and (problem := _not_its_own(claim, pod, own)):
         return Need(name, problem=problem)
     is_exclusive = ONE_POD_ONLY in claim.spec.access_modes
-    if claim.spec.volume_name:
-        return msgspec.structs.replace(_bound(claim, view), is_exclusive=is_exclusive)
-    return msgspec.structs.replace(_unbound(claim, view), is_exclusive=is_exclusive)
+    need = _bound(claim, view) if claim.spec.volume_name else _unbound(claim, view)
+    if own and pod.node_name:
+        anew = _unbound(with_meta(claim, annotations={}), view)
+        need = need if anew.problem else msgspec.structs.replace(need, where=anew.where)
+    return msgspec.structs.replace(need, is_exclusive=is_exclusive)
 
 
 def _not_its_own(claim: PersistentVolumeClaim, pod: Pod, volume: str) -> str:

@@ -324,6 +324,22 @@ def test_a_claim_that_was_not_made_for_the_pod_keeps_it_waiting(
     )
 
 
+@pytest.mark.parametrize(
+    ("node", "mode", "to"),
+    [
+        pytest.param("old", WAITS, "b", id="a successor goes where the class makes volumes"),
+        pytest.param("", WAITS, "c", id="a pending pod keeps its volume"),
+        pytest.param("old", "Immediate", "c", id="a class that does not wait promises no zone"),
+    ],
+)
+def test_an_ephemeral_volume_does_not_move_with_its_pod(node: str, mode: str, to: str) -> None:
+    fast = structs.replace(storage_class("fast", TWO, THREE), volume_binding_mode=mode)
+    objects = [fast, volume("v", THREE), own_claim("p", volumeName="v", storageClassName="fast")]
+    rounds = Rounds(place("a", ONE), place("b", TWO), place("c", THREE), objects=objects)
+
+    assert rounds.play(of_its_own("p", nodeName=node)).placements == {("default", "p"): to}
+
+
 def test_a_claim_made_for_the_pod_is_its_own_whoever_else_owns_it() -> None:
     objects = [FAST, claim("p-data", owner("q", controller=False), owner("p"), **FAST_ONE)]
 

@@ -194,11 +194,11 @@ class Crowd:
         return found
 
 
-def _itself(pod: Pod) -> tuple[str, str] | None:
+def _itself(pod: Pod) -> tuple[str, str, bool] | None:
     """A pod with a volume of its own is like no other, not even like one that had its name."""
     volumes = pod.spec.volumes
     is_one = volumes and any(one.ephemeral is not None for one in volumes)
-    return (pod.name, pod.uid) if is_one else None
+    return (pod.name, pod.uid, bool(pod.node_name)) if is_one else None
 
 
 def columns_of(scene: Scene, pods: Iterable[Pod], known: Requests) -> tuple[str, ...]:
