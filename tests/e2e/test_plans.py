@@ -6,22 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import surveyed
+from tests.app.small_dumps import surveyed, written
 from tests.plans.against_run import TOLERANCE, Trial
 from tests.plans.dumps import N100, N100_TYPES, planned, random_dump
-from tests.plans.referee.inputs import read
+from tests.plans.referee.inputs import catalogue, read
 from tests.plans.referee.review import review
 
 pytestmark = pytest.mark.e2e
-
-
-def _seeds(seeds: range, known: dict[int, str]) -> list[object]:
-    """``known``: differences that docs/plan-accuracy.md lists; they must still occur."""
-    marks = {
-        n: pytest.mark.xfail(reason=why, strict=True, raises=AssertionError)
-        for n, why in known.items()
-    }
-    return [pytest.param(seed, marks=marks.get(seed, ())) for seed in seeds]
 
 
 @pytest.mark.parametrize("seed", [*range(16), 46, 83])  # these two once differed
@@ -31,8 +22,7 @@ def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int)
     assert (found.run, found.run_price) == (found.planned, found.planned_price)
 
 
-# Seed 2 holds, but takes most of a minute: the simulated cluster deletes one pod on and on.
-@pytest.mark.parametrize("seed", _seeds(range(3, 16), {6: "another node goes last: 6.8 % above"}))
+@pytest.mark.parametrize("seed", [*range(16), 72, 86])  # these two have ephemeral volumes
 def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare()
     assert found.run[0] == found.planned[0]
@@ -44,3 +34,9 @@ def test_the_plan_of_a_real_dump_is_legal() -> None:
     plan = planned(N100, f"--prices={N100_TYPES}", switch)
     assert any(one["moves"] for one in plan["commands"])
     assert review(read(N100)["items"], plan, read(N100_TYPES)) == []
+
+
+@pytest.mark.parametrize("seed", [72, 86])
+def test_moves_of_pods_with_ephemeral_volumes_are_legal(tmp_path: Path, seed: int) -> None:
+    items = random_dump(seed)
+    assert review(items, planned(written(tmp_path, *items)), catalogue()) == []

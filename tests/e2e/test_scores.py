@@ -17,11 +17,11 @@ from tests.e2e.score_clusters import Objects, cluster
 from tests.e2e.scores import ByNode, ByPlugin, Scores
 from tests.e2e.vouching import SCHEDULER, Court
 from tests.facts import reading
+from unmoor.engine.scheduler.floor import Floor
+from unmoor.engine.scheduler.placing import No, musts_of, place, scores_of
+from unmoor.engine.scheduler.scoring import WEIGHTS, Score
 from unmoor.engine.wish import Wish
 from unmoor.model.base import JSON
-from unmoor.sim.actors.floor import Floor
-from unmoor.sim.actors.placing import No, musts_of, place, scores_of
-from unmoor.sim.actors.scoring import WEIGHTS, Score
 
 pytestmark = [pytest.mark.e2e]
 on_one_loop = pytest.mark.asyncio(loop_scope="module")

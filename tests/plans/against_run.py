@@ -12,6 +12,9 @@ import msgspec
 
 from unmoor.app.replay.world import Restored
 from unmoor.app.survey import Survey, from_files
+from unmoor.engine.scheduler.filtering import refusals_of
+from unmoor.engine.scheduler.floor import Floor
+from unmoor.engine.scheduler.placing import No
 from unmoor.engine.wish import Wish
 from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.projection import Projection
@@ -24,9 +27,6 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
 from unmoor.sim import virtual
-from unmoor.sim.actors.filtering import refusals_of
-from unmoor.sim.actors.floor import Floor
-from unmoor.sim.actors.placing import No
 from unmoor.sim.actors.scheduler import WAITING, Scheduler
 from unmoor.sim.apiserver.storage import Entry
 

@@ -5,11 +5,11 @@ import pytest
 from tests.sim.clusters.worlds import decoded, generate
 from unmoor.engine import oracle
 from unmoor.engine.company import company_of
+from unmoor.engine.scheduler.filtering import refusals_of
+from unmoor.engine.scheduler.floor import Floor
+from unmoor.engine.scheduler.placing import musts_of
 from unmoor.model import kinds
 from unmoor.model.snapshot import View
-from unmoor.sim.actors.filtering import refusals_of
-from unmoor.sim.actors.floor import Floor
-from unmoor.sim.actors.placing import musts_of
 from unmoor.sim.clusters.mix import Mix, hard
 
 

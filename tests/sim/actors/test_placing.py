@@ -8,16 +8,16 @@ import pytest
 
 from tests.facts import raw, reading
 from tests.sim.actors.cluster import Cluster, in_virtual_time, workload
+from unmoor.engine.scheduler import placing
+from unmoor.engine.scheduler.floor import Floor
+from unmoor.engine.scheduler.scoring import Score
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import JSON
 from unmoor.model.kinds import CLAIMS, NODES, PODS, REPLICA_SETS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.names import HOSTNAME, ZONE
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.actors import placing
 from unmoor.sim.actors.deployments import ReplicaSets
-from unmoor.sim.actors.floor import Floor
 from unmoor.sim.actors.scheduler import Scheduler
-from unmoor.sim.actors.scoring import Score
 from unmoor.sim.actors.volumes import Volumes
 
 WEB = {"matchLabels": {"app": "web"}}

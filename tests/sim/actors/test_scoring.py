@@ -7,11 +7,11 @@ import math
 import msgspec
 import pytest
 
+from unmoor.engine.scheduler import scoring
+from unmoor.engine.scheduler.scoring import Score
 from unmoor.model.base import JSON
 from unmoor.model.pod import Pod
 from unmoor.model.resources import CPU, MEMORY
-from unmoor.sim.actors import scoring
-from unmoor.sim.actors.scoring import Score
 
 GI = 1 << 30
 MI = 1 << 20

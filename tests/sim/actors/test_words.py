@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.sim.actors import placing
+from unmoor.engine.scheduler import placing
 
 WORDS_OF: dict[str, tuple[set[Constraint], str]] = {
     "a cordon before a taint": ({Constraint.TAINT, Constraint.UNSCHEDULABLE}, "unschedulable"),

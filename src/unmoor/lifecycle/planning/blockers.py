@@ -85,7 +85,7 @@ def ranked(
             # Such a setting is lifted for all nodes; a narrower search would find other commands.
             if not (ended.is_complete and cause.reason is Reason.NOT_WORTH_IT):
                 scope = replace(scope, nodes=frozenset(freed[cause]))
-            more = Sequence(_lifted(world, lifts[cause]), scope, ended.simulator)
+            more = Sequence(_lifted(world, lifts[cause]), scope, ended.simulator, is_scored=False)
             savings = [one.saving_per_hour for one in more]
             looks -= len(savings) + 1
             if more.is_complete:

@@ -13,6 +13,7 @@ import msgspec
 from unmoor.engine.plan import Plan
 from unmoor.lifecycle import doubtful
 from unmoor.lifecycle.planning import commands, document
+from unmoor.lifecycle.planning.destinations import Destinations
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
@@ -56,14 +57,25 @@ class Scope(msgspec.Struct, frozen=True, kw_only=True):
 class Sequence:
     """Iterate once to carry the commands out on ``world``; the attributes then say how it ended."""
 
-    def __init__(self, world: Projection, scope: Scope, simulator: Simulator | None = None) -> None:
-        """Plan nothing yet. ``simulator``: that of a sequence on a similar world, to save time."""
+    def __init__(
+        self,
+        world: Projection,
+        scope: Scope,
+        simulator: Simulator | None = None,
+        *,
+        is_scored: bool = True,
+    ) -> None:
+        """Plan nothing yet. ``simulator``: that of a sequence on a similar world, to save time.
+
+        ``is_scored``: moved pods land by the scheduler's scores; otherwise they are packed.
+        """
         self.world, self.scope = world, scope
         self.end = ""
         self.is_complete = False
         self.verdicts: tuple[Verdict, ...] = ()
         """What the methods say of the nodes that are left."""
         self.simulator = simulator or Simulator()
+        self._destinations = Destinations(world, is_on=is_scored)
 
     def __iter__(self) -> Iterator[document.Command]:
         """Yield each command when it has been carried out."""
@@ -95,7 +107,7 @@ class Sequence:
             look = self._look()
             proposal = methods.propose(look, self.scope.methods)
             if proposal.command is not None:
-                return proposal.command
+                return self._destinations.predicted(proposal.command, look)
             wait_s = _next_lapse_s(look, proposal.verdicts)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
@@ -123,13 +135,15 @@ class Sequence:
             machine = self.world.machine_of(node)
             behind = (machine.name, machine.uid) if machine else ()
             nodes.append(DisruptedNode(node.name, node.uid, *behind))
-        simulation = self._look().simulation
-        return Command(
+        look = self._look()
+        simulation = look.simulation
+        command = Command(
             method=Method.TERMINATION,
             reason="deleted by a person",
             nodes=tuple(nodes),
             plan=simulation.without(self.scope.deleted).plan if simulation else Plan(),
         )
+        return self._destinations.predicted(command, look)
 
 
 def _next_lapse_s(look: Look, verdicts: tuple[Verdict, ...]) -> float:

@@ -19,6 +19,8 @@ from __future__ import annotations
 import re
 from typing import Any, ClassVar
 
+from unmoor.engine.scheduler.floor import Floor
+from unmoor.engine.scheduler.placing import No, musts_of, place
 from unmoor.engine.volumes import claims_of
 from unmoor.engine.wish import Wish
 from unmoor.lifecycle.effects import Publish
@@ -42,8 +44,6 @@ from unmoor.model.pod import Pod
 from unmoor.model.storage import PersistentVolumeClaim
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.actors.actor import CONFLICT, NOT_FOUND, Actor, Key, Stage
-from unmoor.sim.actors.floor import Floor
-from unmoor.sim.actors.placing import No, musts_of, place
 
 FRESH: Key = ("fresh pods",)
 WAITING: Key = ("waiting pods",)

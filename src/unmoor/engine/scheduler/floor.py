@@ -16,6 +16,7 @@ from typing import TypeAlias
 from unmoor.engine import judge
 from unmoor.engine.places import volume_room_of
 from unmoor.engine.scene import Place
+from unmoor.engine.scheduler.scoring import HARD_AFFINITY_WEIGHT, counted_there
 from unmoor.engine.selection import Selection, Term, content_of, term_of
 from unmoor.engine.sites import Standing, Tenants
 from unmoor.engine.volumes import claims_of
@@ -28,7 +29,6 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
 from unmoor.model.scheduling import PodAffinity
 from unmoor.model.snapshot import View
-from unmoor.sim.actors.scoring import HARD_AFFINITY_WEIGHT, counted_there
 
 CLASSES_MOST = 4_000
 """With more classes than this, twice as many as there were lead to a new look at everything."""
@@ -36,14 +36,16 @@ _Class: TypeAlias = tuple[str, bytes, bool]
 """Pods that nobody can tell apart by selecting: namespace, labels, and whether they are leaving."""
 
 
-class _Usage(Tenants):
+class Usage(Tenants):
     """Also remembers what pods count for in the scores."""
 
     def __init__(self) -> None:
+        """Know no pod."""
         super().__init__()
         self.scored: dict[int, Resources] = {}
 
     def counted(self, pod: Pod) -> Resources:
+        """Return what a bound pod counts for in the free share of its node."""
         key = id(self.of(pod).pod)  # ``of`` keeps the pod, so its id is not reused.
         if key not in self.scored:
             self.scored[key] = _counted(pod)
@@ -53,12 +55,12 @@ class _Usage(Tenants):
 class Site(Standing):
     """A node, with what filters and scores read of it for every pod."""
 
-    def __init__(self, place: Place, view: View, usage: _Usage) -> None:
+    def __init__(self, place: Place, view: View, usage: Usage) -> None:
         """Start with the pods that are there."""
         super().__init__(place, view, usage)
         self.labels = place.labels
         self.shown = content_of(judge.shown_by(place))
-        self.counted: Resources = resources.total(map(usage.counted, place.pods))
+        self.counted: Resources = resources.add(place.reserved, *map(usage.counted, place.pods))
         self.requested = resources.subtract(place.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
 
@@ -103,13 +105,23 @@ class Floor:
         """Required anti-affinity."""
         self.pulls = TermIndex()
         """Terms that count in the score."""
-        self._usage = _Usage()
+        self._usage = Usage()
         self._stale: set[str] = set()
         self._is_stale = True
         self._where: dict[_Class, Counter[str]] = {}
         self._labels: list[tuple[_Class, dict[str, str]]] = []
         self._selected: dict[object, tuple[int, list[_Class]]] = {}
         self._classes_most = CLASSES_MOST
+
+    @classmethod
+    def of(cls, view: View, places: Iterable[Place], usage: Usage) -> Floor:
+        """Return a floor of these places, in this order, instead of the view's nodes."""
+        floor = cls(view)
+        for place in places:
+            floor.sites[place.name] = Site(place, view, usage)
+            for pod in place.pods:
+                floor._count(pod, place.name, 1)
+        return floor
 
     def forget(self, node: str) -> None:
         """Something about this node, or about a pod on it, has changed."""
@@ -136,7 +148,7 @@ class Floor:
             return
         stale, self._stale = self._stale, set()
         if len(self._usage.scored) > 2 * len(self.view.all(PODS)):
-            self._usage = _Usage()
+            self._usage = Usage()
         is_in_order = stale <= self.sites.keys()
         for name in sorted(stale):
             self._rebuild(name)
@@ -171,6 +183,13 @@ class Floor:
         self.sites[name].take(wish)
         self._count(wish.pod, name, 1)
 
+    def terminate(self, pod: Pod) -> None:
+        """Count a pod as terminating, if it is on the node that it names. It keeps its room."""
+        site = self.sites.get(pod.node_name)
+        if site is not None and any(one is pod for one in site.pods):
+            self._count(pod, site.name, -1)
+            self._count(pod, site.name, 1, is_leaving=True)
+
     def count(self, selection: Selection, *, with_leaving: bool) -> Counter[str]:
         """Return how many of the selected pods are on each node."""
         found: Counter[str] = Counter()
@@ -187,8 +206,8 @@ class Floor:
         self._selected[selection.content] = (len(self._labels), found)
         return found
 
-    def _count(self, pod: Pod, name: str, pods: int) -> None:
-        one = (pod.namespace, content_of(pod.metadata.labels), pod.is_deleting)
+    def _count(self, pod: Pod, name: str, pods: int, *, is_leaving: bool = False) -> None:
+        one = (pod.namespace, content_of(pod.metadata.labels), is_leaving or pod.is_deleting)
         there = self._where.get(one)
         if there is None:
             there = self._where[one] = Counter()

@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -27,6 +27,7 @@ from unmoor.model.scheduling import Container, ResourceRequirements
 
 Scores: TypeAlias = Sequence[int]
 """One for each node, in the order of the nodes."""
+Name = TypeVar("Name", str, int)
 BEST = 100
 _NOTHING: Resources = {}
 COUNTED: tuple[str, ...] = (CPU, MEMORY)
@@ -177,7 +178,7 @@ def the_fewer_the_better(values: Scores) -> list[int]:
     return [BEST - one for one in of_the_most(values)]
 
 
-def best_of(names: Sequence[str], scores: Mapping[Score, Scores]) -> str:
+def best_of(names: Sequence[Name], scores: Mapping[Score, Scores]) -> Name:
     """Return the name with the highest weighted sum; of equals, the first by name."""
     costs = [0] * len(names)
     for what, of in scores.items():

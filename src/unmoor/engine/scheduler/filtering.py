@@ -16,9 +16,9 @@ from unmoor.engine import judge, oracle
 from unmoor.engine.company import Company, company_of, counts_for
 from unmoor.engine.held import collisions
 from unmoor.engine.refusal import Refusal
+from unmoor.engine.scheduler.floor import Floor, Site
 from unmoor.engine.wish import Wish
 from unmoor.model.node_selector import FIELD_NAME
-from unmoor.sim.actors.floor import Floor, Site
 
 T = TypeVar("T")
 Column: TypeAlias = Sequence[Hashable]

@@ -16,6 +16,10 @@ import msgspec
 from unmoor.engine import judge
 from unmoor.engine.company import counts_for
 from unmoor.engine.refusal import Constraint, Refusal
+from unmoor.engine.scheduler import scoring
+from unmoor.engine.scheduler.filtering import per_class, refusals_of
+from unmoor.engine.scheduler.floor import Floor, Site
+from unmoor.engine.scheduler.scoring import Score
 from unmoor.engine.selection import term_of
 from unmoor.engine.wish import Spread, Wish, levels_of, spread_of, wish_of
 from unmoor.model import names, taint
@@ -31,10 +35,6 @@ from unmoor.model.scheduling import (
 from unmoor.model.selector import LabelSelector, SelectorError
 from unmoor.model.snapshot import View
 from unmoor.model.workload import ReplicaSet, StatefulSet
-from unmoor.sim.actors import scoring
-from unmoor.sim.actors.filtering import per_class, refusals_of
-from unmoor.sim.actors.floor import Floor, Site
-from unmoor.sim.actors.scoring import Score
 
 BY_DEFAULT: tuple[tuple[str, int], ...] = ((names.HOSTNAME, 3), (names.ZONE, 5))
 """Key and maxSkew by which pods of one owner are spread where they say nothing themselves."""
