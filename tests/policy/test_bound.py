@@ -16,7 +16,8 @@ from tests.builders import IDENTITY, moment
 from tests.engine.pieces import daemon_set
 from tests.engine.scenes import instance_type
 from tests.policy.underused import HELD, consolidated, look, node, pod
-from unmoor.engine.bulk.flow import NoSolver, Unsolved, least_usd_per_h
+from unmoor.engine.bulk.flow import ENTERING_MAX, NoSolver, Unsolved, least_usd_per_h
+from unmoor.engine.liquid import Group, Home, Kind, Liquid
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.instance import InstanceType
@@ -210,6 +211,17 @@ def test_without_the_solver_it_is_said_what_to_install(
     assert found.usd_per_h == pytest.approx(0.05)
     with pytest.raises(NoSolver, match="pip install"):
         bound_of(seen, How.LINEAR_PROGRAM)
+
+
+def test_flows_are_added_until_every_useful_one_is_in() -> None:
+    """Three quarters of a node's pods find room, each on a site of its own."""
+    sites, core = range(3 * ENTERING_MAX), {"cpu": 1000}
+    staying = [Home(price_usd_per_h=0.0, site=at, free=core, may_go=False) for at in sites]
+    going = Home(price_usd_per_h=1.0, site=0, free={}, pods={0: 4 * ENTERING_MAX})
+    kind, group = Kind(frozenset(sites)), Group(0, core)
+    asked = Liquid(kinds=(kind,), groups=(group,), homes=(*staying, going), offers=())
+
+    assert least_usd_per_h(asked) == pytest.approx(0.25)
 
 
 def test_what_would_take_too_long_is_not_tried() -> None:

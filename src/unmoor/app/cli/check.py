@@ -48,14 +48,15 @@ def check(
     that is incomplete fails like an error. Changes nothing.
     """
     from unmoor.app import report_text  # noqa: PLC0415 - heavy
+    from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
     from unmoor.lifecycle.checking import finding, rules  # noqa: PLC0415
     from unmoor.lifecycle.explaining.vocabulary import translated  # noqa: PLC0415
 
     for rule in (one.partition(":")[0] for one in ignore):
         if rule not in finding.RULES:
             raise click.UsageError(f"--ignore: no rule {rule!r}; use {', '.join(finding.RULES)}")
-    survey = read_survey(source)
-    with status_line() as progress:
+    with without_gc(), status_line() as progress:
+        survey = read_survey(source)
         every = rules.findings(survey.store, survey.moment, ignore, progress)
     found = [
         one

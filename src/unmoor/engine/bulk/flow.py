@@ -4,6 +4,9 @@ How much of each node stays, how much is bought of each offer, and how much of e
 flows where. A node with a pod that fits nowhere else stays as a whole. Of offers, those that
 another beats at every resource by price, and that takes all whom they take, are left out first.
 
+Few flows are in an optimum, so it is found by column generation: begin with none (all nodes stay),
+and add those with a negative reduced cost until there is no such flow.
+
 Must not: be imported where nobody asked for it; numpy and the solver take a quarter of a second.
 """
 
@@ -23,7 +26,15 @@ Flags: TypeAlias = NDArray[np.bool_]
 Numbers: TypeAlias = NDArray[np.int64]
 
 FLOWS_MAX = 400_000
-"""200,000, of 20,000 pods on 1,000 nodes, take eleven seconds; it grows faster than they do."""
+"""The time to solve grows faster than the flows do."""
+ENTERING_MAX = 16
+"""So many flows of each group are added in one round."""
+REDUCED_COST_TOLERANCE = 1e-9
+"""USD per hour and pod; HiGHS itself stops at 1e-7."""
+_PRIMAL_SIMPLEX = 4
+"""HiGHS's ``simplex_strategy``: with more columns, the last basis is still primal feasible."""
+_SCATTER = 2654435761
+"""The factor of a multiplicative hash of 32 bits."""
 INSTALL = "pip install 'unmoor[optimize]'"
 
 
@@ -61,6 +72,8 @@ class _Program:
         self._lower: list[Amounts] = []
         self._upper: list[Amounts] = []
         self._entries: list[tuple[Numbers, Numbers, Amounts]] = []
+        self._flows: list[tuple[Numbers, Numbers]] = []
+        """The columns that are flows, and the group of each."""
         self._columns = 0
         self._lower_of_rows: list[Amounts] = []
         self._upper_of_rows: list[Amounts] = []
@@ -156,6 +169,7 @@ class _Program:
         if self._flows_left < 0:
             raise Unsolved("there are too many kinds of pods and nodes for a linear program")
         flows = self._new_columns(np.zeros(len(group)), most=np.inf)
+        self._flows.append((flows, group))
         self._put(of_groups[group], flows, np.ones(len(group)))
         taken = self._requests[group]
         at, what = taken.nonzero()
@@ -196,40 +210,61 @@ class _Program:
             raise NoSolver(f"highspy is not installed: {INSTALL}") from error
         rows, columns, values = (np.concatenate(part) for part in zip(*self._entries, strict=True))
         order = np.lexsort((rows, columns))
-        starts = np.searchsorted(columns[order], np.arange(self._columns + 1))
+        rows, columns, values = rows[order], columns[order], values[order]
+        costs, lower, upper = map(np.concatenate, (self._costs, self._lower, self._upper))
+        flows, groups = (np.concatenate(part) for part in zip(*self._flows, strict=True))
         program = highspy.HighsLp()
-        program.num_col_, program.num_row_ = self._columns, self._rows
-        program.col_cost_ = np.concatenate(self._costs)
-        program.col_lower_ = np.concatenate(self._lower)
-        program.col_upper_ = np.concatenate(self._upper)
+        program.num_row_ = self._rows
         program.row_lower_ = np.concatenate(self._lower_of_rows)
         program.row_upper_ = np.concatenate(self._upper_of_rows)
-        program.a_matrix_.format_ = highspy.MatrixFormat.kColwise
-        program.a_matrix_.start_ = starts
-        program.a_matrix_.index_ = rows[order]
-        program.a_matrix_.value_ = values[order]
         solver = _Highs()
         solver.setOptionValue("output_flag", False)
         solver.setOptionValue("threads", 1)
-        solver.setOptionValue("solver", "ipm")  # a quarter of the time of the simplex method
+        solver.setOptionValue("solver", "simplex")
+        solver.setOptionValue("simplex_strategy", _PRIMAL_SIMPLEX)
         solver.passModel(program)
-        solver.run()
-        status = solver.getModelStatus()
-        if status != highspy.HighsModelStatus.kOptimal:
-            raise Unsolved(f"the solver ended with {solver.modelStatusToString(status)}")
+        new = np.setdiff1d(np.arange(self._columns), flows, assume_unique=True)
+        while len(new):
+            at = np.flatnonzero(np.isin(columns, new, kind="table"))
+            starts = np.searchsorted(columns[at], new).astype(np.int32)
+            matrix = (len(at), starts, rows[at].astype(np.int32), values[at])
+            added = solver.addCols(len(new), costs[new], lower[new], upper[new], *matrix)
+            if added == highspy.HighsStatus.kError:
+                raise Unsolved("an amount or a price is too large for the solver")
+            solver.run()
+            status = solver.getModelStatus()
+            if status != highspy.HighsModelStatus.kOptimal:
+                raise Unsolved(f"the solver ended with {solver.modelStatusToString(status)}")
+            duals = np.array(solver.getSolution().row_dual)
+            reduced = costs - np.bincount(columns, duals[rows] * values, self._columns)
+            enters = _entering(reduced[flows], groups)
+            new, flows, groups = flows[enters], flows[~enters], groups[~enters]
         return float(solver.getInfo().objective_function_value)
+
+
+def _entering(reduced: Amounts, groups: Numbers) -> Flags:
+    """Return which flows to add: of each group, those with the lowest negative reduced cost."""
+    at = np.flatnonzero(reduced < -REDUCED_COST_TOLERANCE)
+    # Ties are scattered, or all groups would compete for the same few places.
+    at = at[np.lexsort((at * _SCATTER % 2**32, reduced[at], groups[at]))]
+    rank = np.arange(len(at)) - np.searchsorted(groups[at], groups[at])
+    found = np.zeros(len(reduced), dtype=bool)
+    found[at[rank < ENTERING_MAX]] = True
+    return found
 
 
 def _useful(room: Amounts, price: Amounts, fitting: Flags) -> list[int]:
     """Return the offers that no other makes superfluous."""
     per_usd = room / price[:, None]
     takes = np.packbits(fitting.T, axis=1)
-    kept: Numbers = np.zeros(0, dtype=np.int64)
-    for at in np.lexsort((np.arange(len(price)), -fitting.sum(axis=0), -per_usd.sum(axis=1))):
-        better = kept[(per_usd[kept] >= per_usd[at]).all(axis=1)]
-        if takes[at].any() and (takes[at] & ~takes[better]).any(axis=1).all():
-            kept = np.append(kept, at)
-    return sorted(kept.tolist())
+    left = np.lexsort((np.arange(len(price)), -fitting.sum(axis=0), -per_usd.sum(axis=1)))
+    left, kept = left[takes[left].any(axis=1)], []
+    while len(left):
+        best, left = int(left[0]), left[1:]
+        kept.append(best)
+        worse = np.flatnonzero((per_usd[best] >= per_usd[left]).all(axis=1))
+        left = np.delete(left, worse[~(takes[left[worse]] & ~takes[best]).any(axis=1)])
+    return sorted(kept)
 
 
 def _amounts(parts: Iterable[Resources], names: Sequence[str]) -> Amounts:
