@@ -24,6 +24,7 @@ from unmoor.model.base import Key, key_of
 from unmoor.model.disruption import Disruption
 from unmoor.model.instance import price_at
 from unmoor.model.moment import rfc3339
+from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
 from unmoor.sim import virtual
@@ -92,8 +93,11 @@ class Trial:
     def __init__(self, survey: Survey, *, is_bound: bool, is_warm: bool = True) -> None:
         self.survey, self.is_bound, self.is_warm = survey, is_bound, is_warm
         self.plan: list[document.Command] = []
+        self.arrivals: list[document.Arrival] = []
         self.commands: dict[str, Disruption] = {}
         self._node_of: dict[str, str] = {}
+        self._nodes: dict[str, Node] = {}
+        self._dumped: View | None = None
 
     def compare(self, scope: Scope = Scope(wait_s=WAIT_S)) -> Comparison:
         """Run for ``scope.steps`` commands, or until the controller has idled for its wait."""
@@ -111,8 +115,9 @@ class Trial:
                 await unmoor.start()
             await world.clock.sleep(WARM_UP_S - 1 if self.is_warm else 1)
             survey = await _dumped(world)
+            self._dumped = survey.store
             sequence = Sequence(Projection(survey.store, survey.moment), scope)
-            self.plan = list(sequence)
+            self.plan, self.arrivals = list(sequence), sequence.arrivals.seen
             if not self.is_warm:
                 await unmoor.start()
             await self._until_idle(scope)
@@ -146,12 +151,21 @@ class Trial:
             self.commands[name] = msgspec.convert(entry.obj, Disruption)
         elif resource.kind == "Machine" and (node := entry.obj.get("status", {}).get("nodeName")):
             self._node_of[name] = node
+        elif resource.kind == "Node" and self._dumped and not self._dumped.node(name):
+            self._nodes[name] = msgspec.convert(entry.obj, Node)
 
     def replacement_nodes(self) -> dict[str, str]:
-        """The real node of each replacement of the plan, mapped by order."""
+        """The real node of each replacement of the plan, by order; of an arrival, by offering."""
         planned = (new.name for one in self.plan for new in one.replacements)
         real = (new.name for one in self.commands.values() for new in one.spec.replacements)
-        return {a: self._node_of.get(b, b) for a, b in zip(planned, real, strict=False)}
+        found = {a: self._node_of.get(b, b) for a, b in zip(planned, real, strict=False)}
+        others = [one for one in self._nodes.values() if one.name not in found.values()]
+        for new in (each for one in self.arrivals for each in one.launched):
+            offering = {new.instance_types[0], new.zone, new.capacity_type, new.provisioner}
+            for node in [one for one in others if offering <= {*one.metadata.labels.values()}][:1]:
+                found[new.name] = node.name
+                others.remove(node)
+        return found
 
     def target(self, pod: Key) -> str | None:
         """Where the plan puts this pod by the command that is running."""
@@ -160,6 +174,9 @@ class Trial:
             for move in command.moves:
                 if origin.get(key_of(move.pod)) == origin.get(pod, pod):
                     return self.replacement_nodes().get(move.to, move.to)
+        for binding in (each for one in self.arrivals for each in one.bound):
+            if key_of(binding.pod) == pod:
+                return self.replacement_nodes().get(binding.to, binding.to)
         return None
 
     def _price(self, view: View) -> float:
@@ -177,13 +194,15 @@ class _AsPlanned(Scheduler):
     def __init__(self, trial: Trial) -> None:
         super().__init__(trial.world.stage)
         self._trial = trial
+        self._held: dict[str, float] = {}
 
     def choose(self, wish: Wish, floor: Floor) -> str | No:
         target = self._trial.target(wish.pod.key)
         now = self.stage.clock.now()
-        is_late = now.since_s(wish.pod.metadata.creation_timestamp) > PATIENCE_S
         own = super().choose(wish, floor)
-        if isinstance(own, No) or target is None or target not in floor.sites or is_late:
+        if isinstance(own, No) or target is None or target not in floor.sites:
+            return own
+        if now.mono > self._held.setdefault(wish.pod.uid, now.mono) + PATIENCE_S:
             return own
         if dict(zip(floor.sites, refusals_of(wish, floor), strict=True))[target]:
             self.mark_at(WAITING, now.after(POLL_S))

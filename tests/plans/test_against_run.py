@@ -20,3 +20,12 @@ def test_the_first_command_is_the_planned_one(tmp_path: Path) -> None:
         assert found.run == found.planned, f"seed {seed}"
         met.add(found.run[0].method)
     assert met == {row.method for row in METHODS}
+
+
+def test_a_controller_that_has_just_started_finds_drift_before_it_consolidates(
+    tmp_path: Path,
+) -> None:
+    trial = Trial(surveyed(tmp_path, *random_dump(19)), is_bound=False, is_warm=False)
+    found = trial.compare(Scope(steps=1))
+    assert found.run == found.planned
+    assert found.run[0].method == "drift"

@@ -71,6 +71,15 @@ def _budget(**fields: Any) -> JSON:
     return _on("pool", names.BUDGETS, json.dumps([{"nodes": "0", **fields}]))
 
 
+def _arrives(name: str) -> JSON:
+    bound = [{"pod": f"default/{name}", "to": "stays"}]
+    return {"plan.arrivals": [{"beforeCommand": 1, "launched": [], "started": [], "bound": bound}]}
+
+
+AWAITED = {
+    f"big.spec.affinity.podAffinity.{REQUIRED}": [_about("db")],
+    "pending": pod("db-1", "", "10m"),
+}
 FAR = {"nodeSelectorTerms": [{"matchExpressions": [{"key": ZONE, "operator": "DoesNotExist"}]}]}
 TAINT = [{"key": "k", "effect": "NoSchedule"}]
 PORTS = {f"{one}.spec.containers.0.ports": [{"hostPort": 80}] for one in ("web", "db")}
@@ -99,13 +108,13 @@ TAMPERED: list[tuple[str, JSON]] = [
     ("", {f"web.spec.affinity.podAffinity.{REQUIRED}": [_about("db")]}),
     ("pod-anti-affinity", {f"web.spec.affinity.podAntiAffinity.{REQUIRED}": [_about("db")]}),
     ("pod-anti-affinity", {f"db.spec.affinity.podAntiAffinity.{REQUIRED}": [_about("web")]}),
-    (
-        "affinity-needs-pending-pods",
-        {f"big.spec.affinity.podAffinity.{REQUIRED}": [_about("db")], "pending": pod("db-1", "")},
-    ),
+    ("pod-affinity", AWAITED),
+    ("", AWAITED | {"command.reserved": [{"pod": "default/db-1", "to": "replacement-0"}]}),
+    ("", _arrives("db-1") | {"pending": pod("db-1", "", "10m")}),
+    ("resources", _arrives("db-1") | {"pending": pod("db-1", "", "2")}),
+    ("not-waiting", _arrives("web-0")),
     ("", {"stays.spec.unschedulable": True, "web.spec.tolerations": [{"operator": "Exists"}]}),
     ("spread", SKEWED),
-    ("spread-needs-pending-pods", SKEWED | {"pending": pod("web-1", "")}),
     ("volume-topology", {"pv.spec.nodeAffinity.required": FAR}),
     ("volume-limit", {"csi.spec.drivers.0.allocatable.count": 0}),
     ("unknown-node", {"move.to": "old"}),

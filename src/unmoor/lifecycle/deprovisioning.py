@@ -14,7 +14,7 @@ import msgspec
 
 from unmoor.lifecycle import command as running
 from unmoor.lifecycle import deprovisioning_gauges as gauges
-from unmoor.lifecycle import doubtful, ledger, observed, on_sale
+from unmoor.lifecycle import disruption_conditions, doubtful, ledger, observed, on_sale
 from unmoor.lifecycle.command_phases import Memory
 from unmoor.lifecycle.commitment import commit
 from unmoor.lifecycle.effects import AnyEffect, Fact, Publish, say_all
@@ -27,6 +27,8 @@ from unmoor.policy.command import Proposal
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+CONDITIONS_WAIT_S = 30.0
+"""So long after the start, at most, the first command waits for the conditions of Machines."""
 TOLD_MAX = 100
 """So many refusals become events in one pass; the rest wait for the next."""
 
@@ -63,7 +65,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     said: tuple[AnyEffect, ...] = (*asks, *told)
     # 001:15: an earlier method that waits for the cloud's first answer is not overtaken.
     is_early = bool(asks) and stock.types_of(view) is None
-    if command is not None and not is_early:
+    if command is not None and not (is_early or _awaits_conditions(view, memory, moment)):
         seen = observed.told(command) if found.is_observed else ()
         said = (commit(view, command, moment), *seen, *said)
     checked = stands.memory.checked if stands.memory is not None else 0
@@ -77,6 +79,13 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         facts=(*_eligible(proposal), *observed.figures(view)),
     )
     return join(stands, look)
+
+
+def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
+    """Nor is one whose conditions have not been written since the start."""
+    is_starting = moment.mono < memory.simulator.looking_since(moment) + CONDITIONS_WAIT_S
+    is_written_by_us = not view.identity.is_observing
+    return is_starting and is_written_by_us and disruption_conditions.is_behind(view, moment)
 
 
 def _eligible(proposal: Proposal) -> Iterable[Fact]:

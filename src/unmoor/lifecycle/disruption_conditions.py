@@ -23,6 +23,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.base import Condition, annotated
 from unmoor.model.duration import format_duration
+from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.machine import (
     MACHINE_DRIFTED,
     MACHINE_EMPTY,
@@ -158,6 +159,19 @@ def as_stamped(
     """Return both as they would be, had we written on them what we compare by."""
     own = {names.PROVISIONER_HASH: hash_of(provisioner)}
     return annotated(machine, stamps), annotated(provisioner, own)
+
+
+def is_behind(view: View, moment: Moment) -> bool:
+    """True while a machine of ours has expired or drifted, and no condition says so yet."""
+    for stored in view.sorted(PROVISIONERS):
+        provisioner = annotated(stored, {names.PROVISIONER_HASH: hash_of(stored)})
+        for machine in () if validate(stored) else view.machines_launched_by(stored.name):
+            if machine.is_deleting or not is_our_machine(machine, view.identity):
+                continue
+            parts = (part(view, machine, provisioner, moment) for part in (expiration, drift))
+            if any(one.condition and not machine.has(one.kind) for one in parts):
+                return True
+    return False
 
 
 def _mirrored(view: View, machine: Machine, parts: Sequence[Part]) -> tuple[Patch, ...]:

@@ -127,6 +127,12 @@ class Simulation:
         """What is simulated, with the pods that wait already placed."""
         return self._what_if.scene
 
+    @property
+    def guests(self) -> dict[Key, str]:
+        """The node that keeps room for each pod that waits for one."""
+        nodes = (one for one in self._places.values() if one.is_node)
+        return {pod.key: at.name for at in nodes for pod in at.pods if pod.node_name != at.name}
+
     def beside(self, gone: Collection[str]) -> Simulation:
         """Return the same, as if these nodes were gone already, and their pods elsewhere."""
         return Simulation(self._what_if, self.types, gone, self.loaded)

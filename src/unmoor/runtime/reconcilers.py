@@ -41,7 +41,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
-from unmoor.model.names import NODE_LEASES
+from unmoor.model.names import NODE_LEASES, PROVISIONER_HASH
 from unmoor.model.node import Node
 from unmoor.model.node_template import AWSNodeTemplate
 from unmoor.model.pod import Pod
@@ -116,7 +116,9 @@ def machines_of_provisioner(
 
 
 def _said(provisioner: Provisioner) -> tuple[object, ...]:
-    return (provisioner.uid, provisioner.spec, provisioner.is_deleting)
+    """No static drift is found until it has its hash annotation (T106), so that counts too."""
+    stamp = provisioner.metadata.annotations.get(PROVISIONER_HASH)
+    return (provisioner.uid, provisioner.spec, provisioner.is_deleting, stamp)
 
 
 def _machines(view: View, provider_ids: set[str]) -> Iterable[str]:

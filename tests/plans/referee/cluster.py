@@ -50,12 +50,12 @@ class Cluster:
         self._labelled: dict[tuple[str, str] | None, list[Pod]] = defaultdict(list)
         self.repelling: dict[str, tuple[JSON, list[Pod]]] = {}
         """Each distinct required anti-affinity term, and the pods that have it."""
-        self.pending: list[Pod] = []
+        self.pods: dict[str, Pod] = {}
         for raw in self.objects["Pod"].values():
             if dig(raw, "status").get("phase") in {"Succeeded", "Failed"}:
                 continue
             if not raw["spec"].get("nodeName"):
-                self.pending.append(Pod(raw))
+                self._add(Pod(raw), None)
             elif node := self.nodes.get(raw["spec"]["nodeName"]):
                 self._add(Pod(raw), node)
 
@@ -82,12 +82,34 @@ class Cluster:
         prices = {(one["zone"], one["capacityType"]): one.get("price") for one in sold}
         return prices.get((labels.get(ZONE), bought))
 
-    def _add(self, pod: Pod, node: Node) -> None:
-        pod.node, node.pods[pod.key] = node, pod
+    def _add(self, pod: Pod, node: Node | None) -> None:
+        self.pods[pod.key] = pod
+        self.bind(pod, node)
         for label in (None, *pod.labels.items()):
             self._labelled[label].append(pod)
         for term in terms_of(pod, "podAntiAffinity"):
             self.repelling.setdefault(repr(term), (term, []))[1].append(pod)
+
+    def bind(self, pod: Pod, node: Node | None) -> None:
+        if pod.node:
+            del pod.node.pods[pod.key]
+        pod.node = node
+        if node:
+            node.pods[pod.key] = pod
+
+    def start(self, node: Node) -> None:
+        """A node gets ready, and loses its startup taints."""
+        machines = (*self.objects["Machine"].values(), *self.objects["NodeClaim"].values())
+        its = (one for one in machines if dig(one, "status.nodeName") == node.name)
+        passing = {taint["key"] for one in its for taint in dig(one, "spec.startupTaints")}
+        passing |= {
+            "node.kubernetes.io/not-ready",
+            "node.kubernetes.io/unreachable",
+            "node.cloudprovider.kubernetes.io/uninitialized",
+        }
+        node.taints = [one for one in node.taints if one["key"] not in passing]
+        node.labels = node.labels | {"karpenter.sh/initialized": "true"}
+        node.raw = node.raw | {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 
     def means(self, term: JSON, pod: Pod) -> bool:
         """A term, as ``resolved`` returns it, is about this pod."""

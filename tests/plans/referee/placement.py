@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import product
 
 from tests.plans.referee.cluster import Cluster, resolved, terms_of
@@ -42,10 +42,6 @@ class Placement:
             "volume-topology": all(node.matches(where) for _, _, where in self._volumes(pod)),
             "volume-limit": self._can_attach(pod, node),
         }
-        if not held["spread"] and self._is_spread(pod, node, self._cluster.pending):
-            held |= {"spread": True, "spread-needs-pending-pods": False}
-        if not held["pod-affinity"] and self._awaits_company(pod):
-            held |= {"pod-affinity": True, "affinity-needs-pending-pods": False}
         return [rule for rule, holds in held.items() if not holds]
 
     def _has_company(self, pod: Pod, node: Node) -> bool:
@@ -62,10 +58,6 @@ class Placement:
             return all(_is_beside(node, term, hosts) for term in terms)
         return keys <= node.labels.keys() and all(means(term, pod) for term in terms)
 
-    def _awaits_company(self, pod: Pod) -> bool:
-        cluster, terms = self._cluster, terms_of(pod, "podAffinity")
-        return any(all(cluster.means(term, other) for term in terms) for other in cluster.pending)
-
     def _is_apart(self, pod: Pod, node: Node) -> bool:
         cluster, alike = self._cluster, repr((pod.namespace, pod.labels))
         if alike not in self._repelling:
@@ -77,8 +69,7 @@ class Placement:
             for term, others in (*own, *self._repelling[alike])
         )
 
-    def _is_spread(self, pod: Pod, node: Node, coming: Sequence[Pod] = ()) -> bool:
-        """``coming``: pods that are taken to fill the emptiest domains first."""
+    def _is_spread(self, pod: Pod, node: Node) -> bool:
         given = dig(pod.spec, "topologySpreadConstraints")
         terms = [resolved(pod, one) for one in given if one["whenUnsatisfiable"] == "DoNotSchedule"]
         for term in terms:
@@ -91,8 +82,6 @@ class Placement:
                 if host in nodes and not other.is_terminating
             )
             levels = [*counts.values()] + [0] * (max(domains, 1) - len(counts))
-            for other in coming:
-                levels[levels.index(min(levels))] += self._cluster.means(term, other)
             least = min(levels) if domains >= (term.get("minDomains") or 1) else 0
             if counts[node.labels[key]] + self._cluster.means(term, pod) - least > term["maxSkew"]:
                 return False

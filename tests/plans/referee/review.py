@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
@@ -12,6 +12,8 @@ from tests.plans.referee.permission import Faults, Permission
 from tests.plans.referee.placement import Placement, fits
 
 HOURS_PER_MONTH = 730
+_LATER = ("schedulable", "taints", "spread", "pod-affinity")
+"""Not asked of reserved room: its node may be starting, and the pod's peers are not bound yet."""
 
 
 class Finding(NamedTuple):
@@ -27,9 +29,38 @@ def review(items: Iterable[JSON], plan: JSON, types: Iterable[JSON]) -> list[Fin
     found = [Finding("before", *one) for one in _totals(cluster, plan["before"])]
     for number, command in enumerate(plan["commands"]):
         now = datetime.fromisoformat(plan["at"]) + timedelta(seconds=command["startSeconds"])
+        found += _arrivals(cluster, plan, number)
         faults = _command(cluster, permission, command, now)
         found += [Finding(f"commands[{number}]", *one) for one in faults]
+    found += _arrivals(cluster, plan, len(plan["commands"]))
     return found + [Finding("after", *one) for one in _totals(cluster, plan["after"])]
+
+
+def _arrivals(cluster: Cluster, plan: JSON, before_command: int) -> Iterable[Finding]:
+    for number, arrival in enumerate(plan["arrivals"]):
+        if arrival["beforeCommand"] == before_command:
+            yield from (Finding(f"arrivals[{number}]", *one) for one in _arrival(cluster, arrival))
+
+
+def _arrival(cluster: Cluster, arrival: JSON) -> Faults:
+    for new in arrival["launched"]:
+        # A machine that is starting may have drifted from its Provisioner.
+        yield from (one for one in _launch(cluster, new, []) if "does not allow" not in one[1])
+    for name in arrival["started"]:
+        cluster.start(cluster.nodes[name])
+    yield from _bindings(cluster, arrival["bound"])
+
+
+def _bindings(cluster: Cluster, bindings: list[JSON], unchecked: Container[str] = ()) -> Faults:
+    placement = Placement(cluster)
+    for one in bindings:
+        pod, node = cluster.pods[one["pod"]], cluster.nodes[one["to"]]
+        words = f"waiting pod {pod.key} to {node.name}"
+        if pod.node and not dig(pod.node.raw, "metadata.deletionTimestamp"):
+            yield "not-waiting", words
+        cluster.bind(pod, None)
+        yield from ((rule, words) for rule in placement.broken(pod, node) if rule not in unchecked)
+        cluster.bind(pod, node)
 
 
 def _command(cluster: Cluster, permission: Permission, command: JSON, now: datetime) -> Faults:
@@ -84,6 +115,9 @@ def _moves(cluster: Cluster, command: JSON, going: list[Node], evicted: list[Pod
     left = {(pod.key, pod.node.name): pod for pod in evicted if pod.node}
     for gone in going:
         cluster.remove(gone)
+    guests = [cluster.pods[one["pod"]] for one in command["reserved"]]
+    homes = [pod.node for pod in guests]
+    yield from _bindings(cluster, command["reserved"], _LATER)
     placement = Placement(cluster)
     for move in command["moves"]:
         pod, node = left.pop((move["pod"], move["from"]), None), cluster.nodes.get(move["to"])
@@ -94,7 +128,9 @@ def _moves(cluster: Cluster, command: JSON, going: list[Node], evicted: list[Pod
             yield "unknown-node", words
         else:
             yield from ((rule, words) for rule in placement.broken(pod, node))
-            pod.node, node.pods[pod.key] = node, pod
+            cluster.bind(pod, node)
+    for guest, home in zip(guests, homes, strict=True):
+        cluster.bind(guest, home)
     risks = {(one["pod"], one["kind"]) for one in command["risks"]}
     for pod in left.values():
         may_be_lost = not pod.owner or command["method"] == "termination"

@@ -89,6 +89,12 @@ def _command(plan: Plan, command: Command) -> dict[str, object]:
     }
 
 
+def _comes(node: Node) -> int:
+    if node.added_by is not None:
+        return node.added_by + 1
+    return 0 if node.arrives_before is None else max(node.arrives_before, 1)
+
+
 def _node(node: Node) -> dict[str, object]:
     """A node for the script, whose step n is the cluster after n commands."""
     return {
@@ -101,7 +107,7 @@ def _node(node: Node) -> dict[str, object]:
         "cpu": node.cpu,
         "memory": node.memory,
         "pods": [(pod.name, pod.cpu, pod.memory) for pod in node.pods],
-        "comes": 0 if node.added_by is None else node.added_by + 1,
+        "comes": _comes(node),
         "goes": None if node.removed_by is None else node.removed_by + 1,
         "stays": ": ".join(sentences.why_stays(node)) if node.removed_by is None else "",
     }

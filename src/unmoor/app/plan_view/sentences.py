@@ -15,6 +15,7 @@ from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.document import Command, Plan
 from unmoor.model.money import HOURS_PER_MONTH, monthly
 from unmoor.model.wording import counted, named
+from unmoor.policy.costs import total
 from unmoor.policy.methods import METHODS
 from unmoor.policy.verdict import Reason
 
@@ -113,12 +114,20 @@ def answers(plan: Plan) -> list[Row]:
     if not rolls(plan) and any(one.startswith("--image") for one in plan.what_if):
         rows.append(("Roll", "no node rolls in this plan"))
     rows += _held_back(plan)
+    rows += _arriving(plan)
     for top in plan.blockers[:1]:
         if_lifted = " if lifted" * ((top.saving_per_month or 0) > 0)
         rows.append(("Top blocker", f"{top.kind} {top.name}: {worth(plan, top)}{if_lifted}"))
         rows.append(("To lift it", top.remedy))
     rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
     return rows
+
+
+def _arriving(plan: Plan) -> Iterator[Row]:
+    if new := [each for one in plan.arrivals for each in one.launched]:
+        price = saving(plan, total(one.price_per_hour and -one.price_per_hour for one in new))
+        what = f"{counted(len(new), 'node')}, starting now or needed by pending pods"
+        yield "Comes anyway", f"{what}: {price}; counted in the total after, not in the saving"
 
 
 def _held_back(plan: Plan) -> Iterator[Row]:

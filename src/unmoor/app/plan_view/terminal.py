@@ -180,6 +180,8 @@ def _nodes(out: _Printer, plan: Plan) -> None:
         after = bars.bar(node, arrived.get(node.name, ()), characters)
         if node.added_by is not None:
             before = Text(f"new in #{node.added_by + 1}".ljust(bars.WIDTH), "green")
+        elif node.is_new:
+            before = Text("new".ljust(bars.WIDTH), "green")
         if node.removed_by is not None:
             after = Text(f"gone in #{node.removed_by + 1}", "magenta")
         out.line(Text.assemble(f"  {labels[number]}  ", before, "  ", after))
@@ -190,7 +192,7 @@ def _changed_first(plan: Plan, receivers: set[str], gone_max: int | None) -> lis
     gone = [node for node in plan.nodes if node.removed_by is not None]
     gone.sort(key=lambda node: node.removed_by or 0)
     kept = [node for node in plan.nodes if node.removed_by is None]
-    kept.sort(key=lambda node: node.added_by is None)
+    kept.sort(key=lambda node: not node.is_new)
     early = gone[:gone_max]
     filled = [node for node in kept if node.name in receivers]
     untouched = [node for node in kept if node.name not in receivers]
@@ -240,7 +242,7 @@ def _stays(out: _Printer, plan: Plan) -> None:
     groups: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     sizes: Counter[str] = Counter()
     for node in plan.nodes:
-        if node.removed_by is None and node.added_by is None:
+        if node.removed_by is None and not node.is_new:
             reason, message = sentences.why_stays(node)
             groups[reason][message].append(node.name)
             sizes[reason] += 1

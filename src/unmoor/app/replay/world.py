@@ -110,6 +110,7 @@ class Restored(World):
             self.successors,
             restored.RestoredDaemonSets(self.stage),
             restored.RestoredBudgets(self.successors),
+            restored.StartingNodes(self.stage),
             restored.NodeAgents(self.stage),
             Volumes(self.stage),
         )

@@ -66,7 +66,7 @@ def check_cluster(view: View, plan: Plan) -> None:
     namesakes = {node.uid for ref in named if (node := view.node(ref.name))}
     if any(ref.uid in known or ref.uid in namesakes for ref in named):
         return
-    kept = (one for one in plan.nodes if one.removed_by is None and one.added_by is None)
+    kept = (one for one in plan.nodes if one.removed_by is None and not one.is_new)
     if namesakes or not any(view.node(one.name) for one in kept):
         raise Refusal(
             "no node of the plan is here by name and uid: it was made for another cluster, or "
@@ -107,6 +107,8 @@ def _resolved(view: View, plan: Plan, number: int) -> Iterator[DisruptedNode]:
         for index, one in enumerate(command.replacements)
     }
     for ref in plan.commands[number].node_refs:
+        if any(ref.name == new.name for one in plan.arrivals for new in one.launched):
+            raise Refusal(f"{ref.name} was not a node yet when the plan was made; plan again")
         if ref.name not in launched:
             yield ref
             continue

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from math import ceil
 
-from unmoor.engine.plan import NewMachine
 from unmoor.engine.volumes import claims_of
 from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.document import BudgetUse, Move, Risk, RiskKind
@@ -21,6 +20,8 @@ from unmoor.model.duration import format_duration
 from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
+from unmoor.model.requirement import Requirements
+from unmoor.model.resources import Resources
 from unmoor.policy import allowance, disruption_cost, drain, methods, pods, stalls
 from unmoor.policy.command import Candidate, Command
 from unmoor.policy.costs import total
@@ -79,7 +80,10 @@ def carried_out(
         reason=command.reason.partition(", saves ")[0],
         nodes=tuple(on),
         node_refs=command.nodes,
-        replacements=tuple(_replacement(world, m, come[m.name]) for m in command.replacements),
+        replacements=tuple(
+            described(world, come[one.name], one.instance_types, one.requirements, one.requests)
+            for one in command.replacements
+        ),
         moves=tuple(
             Move("/".join(key), come[to].name if to in come else to, evicted[key].node_name)
             for key, to in command.plan.placements.items()
@@ -97,17 +101,20 @@ def carried_out(
     )
 
 
-def _replacement(world: Projection, planned: NewMachine, node: Node) -> document.Replacement:
+def described(
+    world: Projection, node: Node, types: Iterable[str], wanted: Requirements, requests: Resources
+) -> document.Replacement:
+    """Describe a node that was launched. ``types``: what else the cloud might have picked."""
     labels = node.metadata.labels
     return document.Replacement(
         name=node.name,
-        provisioner=planned.provisioner,
-        instance_types=tuple(dict.fromkeys((labels[names.INSTANCE_TYPE], *planned.instance_types))),
+        provisioner=node.provisioner_name,
+        instance_types=tuple(dict.fromkeys((labels[names.INSTANCE_TYPE], *types))),
         zone=labels[names.ZONE],
         capacity_type=labels[names.CAPACITY_TYPE],
         price_per_hour=world.price_of(node),
-        requirements=planned.requirements.to_api(),
-        requests=resources.render(planned.requests),
+        requirements=wanted.to_api(),
+        requests=resources.render(requests),
     )
 
 

@@ -51,6 +51,26 @@ class Move(Part):
     source: str = msgspec.field(name="from")
 
 
+class Binding(Part):
+    """A pod that waits for a node, and the node that has room for it."""
+
+    pod: str
+    to: str
+
+
+class Arrival(Part):
+    """What happens without a command, once beforeCommand commands are done; always an estimate.
+
+    Machines that were starting, or that provisioning orders for pending pods, are launched as
+    new-0, new-1 and so on. Nodes that were not initialized have started. Then pods are bound.
+    """
+
+    before_command: int
+    launched: tuple[Replacement, ...]
+    started: tuple[str, ...]
+    bound: tuple[Binding, ...]
+
+
 class BudgetUse(Part):
     """A PodDisruptionBudget (in pods) or a Provisioner's budget (in nodes) that a command uses.
 
@@ -91,6 +111,7 @@ class Command(Part):
     going already or that --delete names. Moves are in an order in which each is legal once all
     nodes of the command are gone. A negative savingPerHour is a cost. Every command after the first
     isEstimate: the cluster's scheduler places the pods. Times are rough, from the plan's moment.
+    Room is reserved for pods that wait for a node; the moves count on their being there.
 
     savingPerHour prices replacements at their cheapest offering; savingAtDearestPerHour in their
     dearest zone, as the controller does when it decides and records a command.
@@ -111,6 +132,7 @@ class Command(Part):
     start_seconds: int
     duration_seconds: int
     saving_at_dearest_per_hour: float | None = None
+    reserved: tuple[Binding, ...] = ()
 
 
 class Totals(Part):
@@ -170,7 +192,8 @@ class Stay(Part):
 class Node(Part):
     """A node with its allocatable cpu and memory, and its pods before any move.
 
-    The commands that launch and remove it are addedBy and removedBy, counted from 0.
+    The commands that launch and remove it are addedBy and removedBy, counted from 0. A node that
+    comes without a command arrivesBefore one. Pending pods are listed where they will be bound.
     """
 
     name: str
@@ -185,6 +208,12 @@ class Node(Part):
     added_by: int | None = None
     removed_by: int | None = None
     stays: tuple[Stay, ...] = ()
+    arrives_before: int | None = None
+
+    @property
+    def is_new(self) -> bool:
+        """It is not there when the plan begins."""
+        return self.added_by is not None or self.arrives_before is not None
 
 
 class LeftOut(Part):
@@ -214,6 +243,7 @@ class Plan(Part):
     nodes: tuple[Node, ...]
     is_complete: bool
     end: str
+    arrivals: tuple[Arrival, ...] = ()
     what_if: tuple[str, ...] = ()
     source: str = ""
     controller: str = "unmoor"

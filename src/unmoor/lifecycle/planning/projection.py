@@ -9,8 +9,8 @@ Must not: change the view that it was copied from, or choose a command.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from itertools import count
 from typing import Any
 
 import msgspec
@@ -24,17 +24,19 @@ from unmoor.model import kinds, names, resources
 from unmoor.model.base import Object, with_meta
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.model.instance import price_at
-from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine, MachineStatus
+from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node, NodeSpec, NodeStatus
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import ProvisionerStatus, validate
+from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import hash_of
 from unmoor.policy import drain, made_from, stock
 from unmoor.policy.command import Command
 from unmoor.policy.ownership import is_our_machine
 
+NEW = "new"
 BY_TIME = (disruption_conditions.expiration, disruption_conditions.emptiness)
 """The conditions that change as time passes and pods move."""
 
@@ -48,10 +50,12 @@ class Projection(View):
         self._copy(view)
         self.moment = moment
         self.launched: dict[str, Node] = {}
-        """Every replacement so far, by name."""
+        """Every node that has come so far, by name."""
         self._types = stock.by_name(view)
         self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.MACHINES))}
+        self._numbers = Counter[str]()
         if isinstance(view, Projection):
+            self._names.update(view.launched)
             self.launched |= view.launched
         else:
             self._finish_running()
@@ -148,6 +152,11 @@ class Projection(View):
                 if made_from.is_on(self.settings, machine) and machine.is_launched:
                     self.annotate(machine, made_from.missing_stamps(self, machine, provisioner))
 
+    def bind(self, pod: Pod, node: str) -> None:
+        """Have a pending pod run on a node, and be ready."""
+        status = replace(pod.status, phase="Running", conditions=(conditions.true(READY),))
+        self._move(replace(pod, status=status), node)
+
     def _move(self, pod: Pod, node: str) -> None:
         """Its successor keeps its name, so that a reader can follow it."""
         now = self.moment.wall
@@ -163,13 +172,29 @@ class Projection(View):
                 self.put(replace(budget, status=replace(budget.status, disruptions_allowed=left)))
 
     def _launch(self, planned: NewMachine, purpose: new_machine.Purpose) -> Node:
-        name, provisioner = self._next_name(), self.provisioner(planned.provisioner)
+        machine = self.order(planned, "replacement", purpose)
+        return self.start(machine, planned.instance_types, planned.requirements)
+
+    def order(
+        self,
+        planned: NewMachine,
+        prefix: str = NEW,
+        purpose: new_machine.Purpose = new_machine.Purpose(),
+    ) -> Machine:
+        """Create a Machine that is not launched yet, numbered after ``prefix``."""
+        name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
         assert provisioner is not None, planned.provisioner
         body = new_machine.create(self, provisioner, planned, name, self._types, purpose).body
         machine = msgspec.convert(body, Machine)
-        offered = (
-            cheapest_of(self._types[t], planned.requirements) for t in planned.instance_types
-        )
+        machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
+        self.put(machine)
+        return machine
+
+    def start(self, machine: Machine, types: Iterable[str], wanted: Requirements) -> Node:
+        """Give a machine an initialized node, of the offering that a cloud would pick."""
+        is_ordered_here = machine.uid == machine.name
+        name = machine.name if is_ordered_here else self._next_name(NEW)
+        offered = (cheapest_of(self._types[one], wanted) for one in types)
         choice = min(offered, key=lambda one: (is_special(one.type), one.order))
         labels = {
             **machine.metadata.labels,
@@ -178,26 +203,40 @@ class Projection(View):
             names.ZONE: choice.offering.zone,
             names.CAPACITY_TYPE: choice.offering.capacity_type,
             names.HOSTNAME: name,
-            names.REGISTERED: names.TRUE,
-            names.INITIALIZED: names.TRUE,
         }
-        machine = with_meta(machine, uid=name, labels=labels, creation_timestamp=self.moment.wall)
-        provider_id = f"{self.identity.scheme}:///{name}"
+        provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
         room: dict[str, Any] = {
             "capacity": resources.render(choice.type.capacity),
             "allocatable": resources.render(choice.type.allocatable),
         }
-        up = conditions.merged((), map(conditions.true, LIVING_CONDITIONS), moment=self.moment)
-        status = MachineStatus(node_name=name, provider_id=provider_id, conditions=up, **room)
-        node = self.launched[name] = Node(
-            metadata=replace(machine.metadata, owner_references=()),
+        status = replace(machine.status, node_name=name, provider_id=provider_id, **room)
+        machine = with_meta(replace(machine, status=status), labels=labels)
+        node = Node(
+            metadata=replace(machine.metadata, name=name, uid=name, owner_references=()),
             spec=NodeSpec(provider_id=provider_id, taints=machine.spec.taints),
-            status=NodeStatus(conditions=(conditions.true(READY),), **room),
+            status=NodeStatus(**room),
         )
-        self.put(replace(machine, status=status))
+        self.launched[name] = self.initialize(machine, node)
+        return self.launched[name]
+
+    def initialize(self, machine: Machine, node: Node) -> Node:
+        """Make a machine's node ready, without the taints of its start."""
+        passing = {*names.EPHEMERAL_TAINTS, *(one.identity for one in machine.spec.startup_taints)}
+        taints = tuple(one for one in node.spec.taints if one.identity not in passing)
+        done = {names.REGISTERED: names.TRUE, names.INITIALIZED: names.TRUE}
+        node = replace(
+            with_meta(node, labels=node.metadata.labels | done),
+            spec=replace(node.spec, taints=taints),
+            status=replace(node.status, conditions=(conditions.true(READY),)),
+        )
         self.put(node)
+        self.put(machine)
+        up = [disruption_conditions.Part(one, conditions.true(one)) for one in LIVING_CONDITIONS]
+        self.set_conditions(machine, up)
         return node
 
-    def _next_name(self) -> str:
-        numbered = (f"replacement-{number}" for number in count(len(self.launched)))
-        return next(one for one in numbered if not (one in self.launched or one in self._names))
+    def _next_name(self, prefix: str) -> str:
+        while (name := f"{prefix}-{self._numbers[prefix]}") in self._names:
+            self._numbers[prefix] += 1
+        self._names.add(name)
+        return name

@@ -5,7 +5,7 @@ Must not: know where the view came from.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from statistics import mean
 
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
+from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted, named
@@ -59,6 +60,7 @@ def plan_of(
         nodes=tuple(_nodes(first, sequence, commands)),
         is_complete=sequence.is_complete,
         end=sequence.end + _rest_of_roll(sequence, commands),
+        arrivals=tuple(sequence.arrivals.seen),
         warnings=tuple(_warnings(first, commands)),
     )
 
@@ -107,22 +109,30 @@ def _nodes(
             stay = replace(stay, reason=str(Reason.NEXT_COMMAND), message=message)
         stays.setdefault(one.subject.name, []).append(stay)
     tenants = Tenants()
+    arrivals = sequence.arrivals.seen
+    arrives = {new.name: one.before_command for one in arrivals for new in one.launched}
+    guests: dict[str, list[Pod]] = {}
+    pending = {"/".join(pod.key): pod for pod in first.pods_without_node()}
+    for binding in (each for one in arrivals for each in one.bound):
+        guests.setdefault(binding.to, []).append(pending[binding.pod])
     for node in (*first.sorted(NODES), *sequence.world.launched.values()):
+        there = (*first.pods_on(node.name), *guests.get(node.name, ()))
         yield replace(
-            _node(first, node, tenants),
+            _node(first, node, there, tenants),
+            arrives_before=arrives.get(node.name),
             added_by=added.get(node.name),
             removed_by=removed.get(node.name),
             stays=tuple(stays.get(node.name, ())),
         )
 
 
-def _node(first: Projection, node: Node, tenants: Tenants) -> document.Node:
+def _node(first: Projection, node: Node, pods: Iterable[Pod], tenants: Tenants) -> document.Node:
     labels, cpu, memory = node.metadata.labels, resources.CPU, resources.MEMORY
     try:
         room = resources.parse_resources(node.status.allocatable)
     except QuantityError:
         room = {}
-    there = ((pod, tenants.of(pod).used) for pod in first.pods_on(node.name) if not pod.is_terminal)
+    there = ((pod, tenants.of(pod).used) for pod in pods if not pod.is_terminal)
     return document.Node(
         name=node.name,
         provisioner=node.provisioner_name,
@@ -147,8 +157,8 @@ def _warnings(first: Projection, commands: list[document.Command]) -> Iterator[s
         )
     if pending := provisionable.find(first, first.moment).pending:
         yield (
-            f"pending: {counted(len(pending), 'pod')}; room is kept for them where there is some, "
-            "but machines that would be launched for them are not in this plan"
+            f"pending: {counted(len(pending), 'pod')}; they get room before any moved pod, and "
+            "new nodes where a Provisioner can make them"
         )
     for one in commands:
         closed = tuple(budget.name for budget in one.budgets if budget.allowed <= 0)

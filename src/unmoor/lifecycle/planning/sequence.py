@@ -9,12 +9,15 @@ from collections.abc import Iterator
 from math import inf
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.engine.plan import Plan
 from unmoor.lifecycle import doubtful
 from unmoor.lifecycle.planning import commands, document
+from unmoor.lifecycle.planning.arrivals import Arrivals
 from unmoor.lifecycle.planning.destinations import Destinations
 from unmoor.lifecycle.planning.projection import Projection
+from unmoor.model.base import Key
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import NODES
@@ -76,6 +79,8 @@ class Sequence:
         """What the methods say of the nodes that are left."""
         self.simulator = simulator or Simulator()
         self._destinations = Destinations(world, is_on=is_scored)
+        self.arrivals = Arrivals(world)
+        self._guests: dict[Key, str] = {}
 
     def __iter__(self) -> Iterator[document.Command]:
         """Yield each command when it has been carried out."""
@@ -84,11 +89,13 @@ class Sequence:
         if steps is None:
             steps = max(NODE_STEPS // max(len(world.all(NODES)), 1), STEPS_LEAST)
         for number in range(steps):
-            command = self._deletion() if self.scope.deleted and not number else self._next()
+            command = self._deletion() if self.scope.deleted and not number else self._next(number)
             if command is None:
                 return
             start_s = world.moment.mono - began.mono
-            yield commands.carried_out(world, command, start_s, is_estimate=number > 0)
+            is_estimate = bool(number or self.arrivals.seen)
+            done = commands.carried_out(world, command, start_s, is_estimate=is_estimate)
+            yield replace(done, reserved=_reserved(self._guests, command, done))
         self._stop(f"stopped after {counted(steps, 'command')}; more may pay: raise --steps")
 
     def _look(self) -> Look:
@@ -98,17 +105,24 @@ class Sequence:
         look.roster.narrow(self.scope.has)
         return look
 
-    def _next(self) -> Command | None:
+    def _next(self, number: int) -> Command | None:
         if held := brakes.why(self.world, -inf, self.world.moment):
             self._stop(f"no node is made to go now: {'; '.join(held)}")
             return None
         idle_s = 0.0
         while True:
+            # The first look is at the cluster as it is, like the controller's.
+            is_first = not (number or idle_s)
+            if not is_first:
+                self.arrivals.admit(number)
             look = self._look()
             proposal = methods.propose(look, self.scope.methods)
             if proposal.command is not None:
+                self._guests = _guests(look)
                 return self._destinations.predicted(proposal.command, look)
-            wait_s = _next_lapse_s(look, proposal.verdicts)
+            has_changed = is_first and self.arrivals.admit(number)
+            arrival_s = 0.0 if has_changed else self.arrivals.next_s
+            wait_s = _next_look_s(look, proposal.verdicts, arrival_s)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
             self.world.pass_time(wait_s)
@@ -137,6 +151,7 @@ class Sequence:
             nodes.append(DisruptedNode(node.name, node.uid, *behind))
         look = self._look()
         simulation = look.simulation
+        self._guests = _guests(look)
         command = Command(
             method=Method.TERMINATION,
             reason="deleted by a person",
@@ -146,10 +161,30 @@ class Sequence:
         return self._destinations.predicted(command, look)
 
 
-def _next_lapse_s(look: Look, verdicts: tuple[Verdict, ...]) -> float:
-    """Seconds until the first look after a running timer has ended; infinite without one."""
+def _guests(look: Look) -> dict[Key, str]:
+    """Where the look's simulation, if it needed one, has put the pods that wait for a node."""
+    return look.simulation.guests if look.is_simulated and look.simulation else {}
+
+
+def _reserved(
+    guests: dict[Key, str], command: Command, done: document.Command
+) -> tuple[document.Binding, ...]:
+    pairs = zip(command.replacements, done.replacements, strict=True)
+    called = {planned.name: one.name for planned, one in pairs}
+    places = {key: command.plan.placements.get(key, at) for key, at in guests.items()}
+    return tuple(
+        document.Binding("/".join(key), called.get(at, at))
+        for key, at in places.items()
+        if done.moves and at not in done.nodes
+    )
+
+
+def _next_look_s(look: Look, verdicts: tuple[Verdict, ...], arrival_s: float) -> float:
+    """Seconds until the first look after a timer's end or an arrival; infinite without either."""
     left = [float(one.evidence["left_s"]) for one in verdicts if one.reason is Reason.TTL_RUNNING]
     if any(one.reason is Reason.NOT_WORTH_IT for one in verdicts):
         left += [(one.until - look.moment.wall).total_seconds() for one in worth.moved(look)]
+    if arrival_s < inf:
+        left.append(arrival_s)
     poll_s = max(look.view.settings.cadence.deprovisioning_poll_s, 1.0)
     return (max(min(left), 0) // poll_s + 1) * poll_s if left else inf

@@ -5,7 +5,7 @@ a copy of itself, whatever controls it, and nothing changes until somebody remov
 
 Left out: rollouts, the end of Jobs, the status of owners, attaching volumes.
 
-Must not: change a restored pod or node.
+Must not: change a restored pod, or a restored node that is up.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from unmoor.model import kinds
+from unmoor.lifecycle.planning.arrivals import due_at
+from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -25,6 +26,7 @@ from unmoor.model.workload import DaemonSet
 from unmoor.sim.actors.actor import Actor, Key, Stage
 from unmoor.sim.actors.budgets import Budgets
 from unmoor.sim.actors.daemonsets import DaemonSets
+from unmoor.sim.actors.hollow import ready_condition
 
 PREFIX_CHARS = 200
 _COPIED = ("namespace", "labels", "annotations", "ownerReferences")
@@ -139,6 +141,31 @@ class RestoredDaemonSets(DaemonSets):
     ) -> None:
         if node.uid not in self._restored:
             await super()._keep(owner, node, there, template)
+
+
+class StartingNodes(Actor):
+    """Makes the nodes ready that were starting in the dump, when a plan expects them to be."""
+
+    kinds: ClassVar[tuple[str, ...]] = ("Node", "Machine")
+
+    def enter(self) -> None:
+        """Set the time for each."""
+        super().enter()
+        for machine in self.store.sorted(kinds.MACHINES):
+            if machine.node_name and (at := due_at(machine, self.stage.clock.now())) is not None:
+                self.mark_at((machine.node_name,), at)
+
+    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Later nodes are their kubelets' to start."""
+
+    async def play(self, key: Key, moment: Moment) -> float | None:
+        """Do the rest of what its kubelet and the cloud controller had to do."""
+        if node := self.store.node(key[0]):
+            kept = [one for one in node.spec.taints if one.identity not in names.EPHEMERAL_TAINTS]
+            await self.stage.patch(node, {"spec": {"taints": msgspec.to_builtins(kept)}})
+            body = {"status": {"conditions": [ready_condition(moment.wall, is_ready=True)]}}
+            await self.stage.patch(node, body, how="strategic", subresource="status")
+        return None
 
 
 class NodeAgents(Actor):

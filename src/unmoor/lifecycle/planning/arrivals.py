@@ -1,0 +1,157 @@
+"""What happens between two commands of a plan, without any command?
+
+Machines that are starting come up, pending pods are bound where there is room, and provisioning
+orders machines for the others.
+
+Must not: remove a node, or move a pod that has one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from math import inf
+
+from msgspec.structs import replace
+
+from unmoor.engine.plan import Plan
+from unmoor.engine.pricing import offerings_of
+from unmoor.engine.scene import Scene
+from unmoor.engine.scheduler.floor import Floor, Usage
+from unmoor.engine.scheduler.placing import No, musts_of, place
+from unmoor.engine.sites import OF_OFFERINGS
+from unmoor.lifecycle import provisioning
+from unmoor.lifecycle.planning import commands, destinations
+from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
+from unmoor.lifecycle.planning.projection import Projection
+from unmoor.model import names, resources
+from unmoor.model.kinds import MACHINES
+from unmoor.model.machine import Machine
+from unmoor.model.moment import Moment
+from unmoor.model.pod import Pod
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.policy import provisionable, stock
+from unmoor.policy.ownership import is_our_machine
+
+OVERDUE_S = 300
+"""A machine that is not initialized at this age is taken to be stuck."""
+
+
+def due_at(machine: Machine, moment: Moment) -> float | None:
+    """Return when a machine is expected to be up (monotonic); None if it is up, or stuck."""
+    age_s = max(moment.since_s(machine.metadata.creation_timestamp), 0)
+    is_starting = not machine.is_initialized and age_s < OVERDUE_S
+    return moment.after(commands.LAUNCH_S - age_s) if is_starting else None
+
+
+class Arrivals:
+    """Plays the cloud, the scheduler and provisioning on ``world``. ``seen``: what came so far."""
+
+    def __init__(self, world: Projection) -> None:
+        """Change nothing yet."""
+        self.seen: list[Arrival] = []
+        self._world = world
+        self._memory = provisioning.Memory()
+        self._usage = Usage()
+        self._due = {
+            one.name: at
+            for one in world.sorted(MACHINES)
+            if (at := due_at(one, world.moment)) is not None and is_our_machine(one, world.identity)
+        }
+
+    @property
+    def next_s(self) -> float:
+        """Seconds until the next machine is up; infinite when none is starting."""
+        return min(self._due.values(), default=inf) - self._world.moment.mono
+
+    def admit(self, before_command: int) -> bool:
+        """Let everything happen that is due. Return whether a node or a pod has changed."""
+        world, launched, started = self._world, list[Replacement](), list[str]()
+        for name in [name for name, at in self._due.items() if at <= world.moment.mono]:
+            del self._due[name]
+            if (machine := world.machine(name)) is None or machine.is_deleting:
+                continue
+            match world.nodes_of(machine.provider_id):
+                case []:
+                    launched += self._launch(machine)
+                case [node] if not node.is_deleting:
+                    world.initialize(machine, node)
+                    started.append(node.name)
+                case _:
+                    pass
+        bound = tuple(self._provision())
+        if not (launched or started or bound):
+            return False
+        self.seen.append(Arrival(before_command, tuple(launched), tuple(started), bound))
+        world.pass_time(0)
+        return True
+
+    def _launch(self, machine: Machine) -> Iterator[Replacement]:
+        """Nothing comes of a machine that no known instance type suits."""
+        world = self._world
+        try:
+            wanted = Requirements.from_api(machine.spec.requirements)
+            requests = resources.parse_resources(machine.spec.resources.requests)
+        except (RequirementError, QuantityError):
+            return
+        if machine.is_launched:
+            labels = machine.metadata.labels
+            bought = {key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *OF_OFFERINGS)}
+            wanted, requests = Requirements.from_labels(bought), {}
+        types = [
+            one.name
+            for one in stock.by_name(world).values()
+            if all(wanted.get(key).allows(value) for key, value in one.labels.items())
+            and resources.fits(requests, one.allocatable)
+            and any(offerings_of(one, wanted))
+        ]
+        if types:
+            node = world.start(machine, types, wanted)
+            yield commands.described(world, node, (), wanted, requests)
+
+    def _provision(self) -> list[Binding]:
+        """Bind the pending pods that have a node now, and order machines for the rest."""
+        world = self._world
+        pending, scene, plan = self._planned()
+        if scene is None:
+            return []
+        up = {one.name for one in scene.places if one.is_up}
+        if len(up) > destinations.NODES_MAX:  # too many to try each pod on each of them
+            pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in up)
+        bound = list(self._bind(pending, scene)) if pending else []
+        if bound:
+            _, _, plan = self._planned()
+        waiting = {pod.key for pod in world.pods_without_node()}
+        for planned in plan.machines:
+            if not waiting.isdisjoint(planned.pods):
+                self._due[world.order(planned).name] = world.moment.after(commands.LAUNCH_S)
+        return bound
+
+    def _planned(self) -> tuple[tuple[Pod, ...], Scene | None, Plan]:
+        world = self._world
+        wanting = provisionable.find(world, world.moment)
+        if not wanting.pending:
+            return (), None, Plan()
+        types = tuple(stock.by_name(world).values())
+        found = provisioning.planned(world.freeze(), wanting, types, self._memory, world.moment)
+        return wanting.pending, *found
+
+    def _bind(self, pending: Sequence[Pod], scene: Scene) -> Iterator[Binding]:
+        """As kube-scheduler would: by priority, and again while one pod lets another in."""
+        nodes = (
+            replace(one, is_going=one.is_going or not one.is_up)
+            for one in scene.places
+            if one.is_node
+        )
+        ordered = sorted(nodes, key=lambda one: one.name in self._world.launched)
+        floor = Floor.of(scene.view, ordered, self._usage)
+        by_priority = sorted(pending, key=lambda pod: -(pod.spec.priority or 0))
+        left = {pod.key: musts_of(pod, scene.view) for pod in by_priority}
+        before = inf
+        while len(left) < before:
+            before = len(left)
+            for key, wish in list(left.items()):
+                if not isinstance(node := place(wish, floor), No):
+                    floor.take(node, left.pop(key))
+                    self._world.bind(wish.pod, node)
+                    yield Binding("/".join(key), node)
