@@ -350,7 +350,7 @@ def writing(phase: Marking | Deleting, memory: Memory, moment: Moment) -> Memory
 
 
 def _while_settling(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    left = settling.unsettled(view, command.moved)
+    left = settling.unsettled(view, command.moved, command.metadata.creation_timestamp)
     if not left:
         return Over()
     if homeless := {one.owner.uid: one.unplaceable for one in left if one.unplaceable}:

@@ -99,7 +99,7 @@ def _homeless(view: View, moment: Moment) -> Iterator[str]:
             continue
         if not settling.has_moved(view, command):
             continue
-        for one in settling.unsettled(view, command.moved):
+        for one in settling.unsettled(view, command.moved, command.metadata.creation_timestamp):
             if one.unplaceable:
                 yield (
                     f"pod {one.unplaceable}, moved by {command.name}, has no place: make room for "

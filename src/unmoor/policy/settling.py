@@ -11,6 +11,7 @@ Must not: wait; how long is ``lifecycle.command``'s question.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
 
 import msgspec
 
@@ -73,13 +74,18 @@ def has_moved(view: View, command: Disruption) -> bool:
     return any(node is None or node.uid != uid or node.is_deleting for node, uid in there)
 
 
-def unsettled(view: View, moved: Iterable[MovedOwner]) -> tuple[Unsettled, ...]:
-    """Return the owners that have fewer ready pods than before the command."""
+def unsettled(
+    view: View, moved: Iterable[MovedOwner], since: datetime | None = None
+) -> tuple[Unsettled, ...]:
+    """Return the owners that have fewer ready pods than before the command.
+
+    ``since``: when it began. That an older pod fits nowhere says nothing of those that it moved.
+    """
     left = []
     for owner in moved:
         ready, wanted = _ready(view, owner.uid), _wanted(view, owner)
         if ready < wanted:
-            left.append(Unsettled(owner, ready, wanted, _unplaceable(view, owner)))
+            left.append(Unsettled(owner, ready, wanted, _unplaceable(view, owner, since)))
     return tuple(left)
 
 
@@ -105,10 +111,12 @@ def _is_finished(view: View, owner: MovedOwner) -> bool:
     return isinstance(job, Job) and job.is_finished
 
 
-def _unplaceable(view: View, owner: MovedOwner) -> str:
+def _unplaceable(view: View, owner: MovedOwner, since: datetime | None) -> str:
     for pod in view.pods_of(owner.uid):
         scheduled = condition_of(pod.status.conditions, "PodScheduled")
         if pod.node_name or scheduled is None or pod.is_deleting:
+            continue
+        if since and (pod.metadata.creation_timestamp or since) < since:
             continue
         if scheduled.status == "False" and scheduled.reason == "Unschedulable":
             return f"{pod.namespace}/{pod.name}"

@@ -97,7 +97,7 @@ class Arrivals:
         if machine.is_launched:
             labels = machine.metadata.labels
             bought = {key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *OF_OFFERINGS)}
-            wanted, requests = Requirements.from_labels(bought), {}
+            wanted, requests = Requirements.from_labels(labels | bought), {}
         types = [
             one.name
             for one in stock.by_name(world).values()
