@@ -29,6 +29,15 @@ def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> N
     assert abs(found.error) <= TOLERANCE
 
 
+@pytest.mark.parametrize("seed", [1, 9])
+def test_the_sequence_is_equal_when_a_command_lets_pending_pods_in(
+    tmp_path: Path, seed: int
+) -> None:
+    found = Trial(surveyed(tmp_path, *random_dump(seed, has_pending=True)), is_bound=True).compare()
+    assert found.planned
+    assert found.is_equal
+
+
 def test_the_plan_of_a_real_dump_is_legal() -> None:
     switch = "--set=provisioner/default.spec.consolidation.enabled=true"
     plan = planned(N100, f"--prices={N100_TYPES}", switch)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests import builders
-from tests.builders import condition, disruption, instance, machine, node, pod, provisioner
+from tests.builders import at, condition, disruption, instance, machine, node, pod, provisioner
 from tests.lifecycle import replacing
 from tests.lifecycle.driver import World
 from tests.lifecycle.rows import DEPROVISIONING, MACHINE, TERMINATION
@@ -141,13 +141,22 @@ def test_r3_after_ten_minutes_it_is_given_up_and_told() -> None:
 
 def test_r3_an_unplaceable_pod_ends_the_wait() -> None:
     nowhere = (condition("PodScheduled", "False", reason="Unschedulable"),)
-    world = moving(2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=nowhere))
+    successor = pod("web-2", on="", phase="Pending", conditions=nowhere, created_at=at(0))
+    world = moving(2, pod("web-1"), successor)
     world.settle(DEPROVISIONING)
 
     assert command(world).phase is DisruptionPhase.SUCCEEDED
     assert "shop/web-2 fits nowhere" in command(world).status.message
     assert list(command(world).status.homeless.values()) == ["shop/web-2"]
     assert set(command(world).status.homeless) == {one.uid for one in command(world).spec.moved}
+
+
+def test_r3_a_pod_that_was_pending_before_the_command_does_not_end_the_wait() -> None:
+    nowhere = (condition("PodScheduled", "False", reason="Unschedulable"),)
+    world = moving(2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=nowhere))
+    world.settle(DEPROVISIONING)
+
+    assert command(world).phase is DisruptionPhase.SETTLING
 
 
 def test_a_phase_that_says_not_since_when_is_as_old_as_its_command() -> None:

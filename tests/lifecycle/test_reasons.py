@@ -80,7 +80,7 @@ def inconsistent() -> tuple[World, Row, str]:
 
 def settling_given_up() -> tuple[World, Row, str]:
     nowhere = (builders.condition("PodScheduled", "False", reason="Unschedulable"),)
-    lost = pod("web-2", on="", phase="Pending", conditions=nowhere)
+    lost = pod("web-2", on="", phase="Pending", conditions=nowhere, created_at=builders.at(0))
     return moving(2, pod("web-1"), lost), DEPROVISIONING, "all"
 
 

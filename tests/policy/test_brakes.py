@@ -146,7 +146,9 @@ def test_moved_pods_without_a_place(
     ended_s: float, conditions: tuple[Any, ...], *, is_braked: bool
 ) -> None:
     owners = (builders.owner("Rollout", "web"),)
-    homeless = pod(on="", phase="Pending", conditions=conditions, owners=owners)
+    homeless = pod(
+        on="", phase="Pending", conditions=conditions, owners=owners, created_at=builders.at(0)
+    )
 
     found = why(moved(ended_s), homeless)
 

@@ -123,9 +123,12 @@ class Cluster:
 
     def meant(self, term: JSON) -> list[tuple[Pod, Node]]:
         """The pods that a term is about, where they are now."""
+        return [(pod, pod.node) for pod in self.selected(term) if pod.node]
+
+    def selected(self, term: JSON) -> list[Pod]:
         labels = (None, *dig(term, "labelSelector.matchLabels").items())
         fewest = min((self._labelled[label] for label in labels), key=len)
-        return [(pod, pod.node) for pod in fewest if pod.node and self.means(term, pod)]
+        return [pod for pod in fewest if self.means(term, pod)]
 
     def template(self, name: str) -> JSON | None:
         """Labels, taints and requirements of a Provisioner, a NodePool or a node group."""

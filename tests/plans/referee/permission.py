@@ -42,7 +42,7 @@ class Permission:
         for key, one in cluster.objects["PodDisruptionBudget"].items():
             self._allowed[key] = dig(one, "status.disruptionsAllowed") or 0
             term = {"namespaces": [key.split("/")[0]], "labelSelector": one["spec"].get("selector")}
-            for pod, _ in cluster.meant(term):
+            for pod in cluster.selected(term):
                 self._budgets[pod].append(key)
         self._managed = {
             dig(one, "status").get("providerID")

@@ -14,11 +14,10 @@ from math import inf
 from msgspec.structs import replace
 
 from unmoor.engine.plan import Plan
-from unmoor.engine.pricing import offerings_of
 from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor, Usage
 from unmoor.engine.scheduler.placing import No, musts_of, place
-from unmoor.engine.sites import OF_OFFERINGS
+from unmoor.engine.sites import OF_OFFERINGS, offerings_of
 from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.planning import commands, destinations
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
