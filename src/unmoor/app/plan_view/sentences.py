@@ -246,11 +246,12 @@ def _budget(one: document.BudgetUse) -> str:
 
 def about_blockers(plan: Plan) -> str:
     """Say under which conditions the blockers' savings hold."""
-    text = "What lifting each one alone would save on top of this plan, with the same --wait"
+    text = "What lifting each one alone would save on top of this plan"
     if all(one.is_replanned for one in plan.blockers):
-        return f"{text}: the difference to a whole plan without it."
+        return f"{text}: the difference to a whole plan without it, with the same --wait."
     return (
-        f"{text}. Estimated by lifting it after the last command; if the plan is not cut short,"
+        f"{text}. Estimated by lifting it after the last command, once moved workloads may move"
+        " again, as with --wait 1h; a shorter wait may show less. If the plan is not cut short,"
         " --all-blockers gives the exact figure for lifting it now."
     )
 
@@ -262,6 +263,8 @@ def worth(plan: Plan, blocker: document.Blocker) -> str:
     if blocker.saving_per_month <= 0:
         return "no saving by itself"
     amount = f"{'' if blocker.is_simulated else 'at most '}{monthly(blocker.saving_per_month)}"
+    if blocker.is_simulated and not blocker.is_replanned:
+        amount += " (estimate for --wait 1h)"
     return amount if plan.is_safe else f"{amount} (unverified)"
 
 

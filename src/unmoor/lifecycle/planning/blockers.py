@@ -1,8 +1,9 @@
 """What could a person lift, and what would that save on top of the plan?
 
 Each blocker is lifted alone, on a copy of the cluster as the plan leaves it, and the plan goes on
-for the nodes that it kept. That is a quick estimate. ``Scope.prices_all`` lifts it before the first
-command and plans everything again, which is what a what-if does.
+for the nodes that it kept. Workloads may move again there: a large plan has moved most of them,
+which would hide every saving. That is an estimate for a long wait. ``Scope.prices_all`` lifts the
+blocker before the first command and plans everything again, which is what a what-if does.
 
 Must not: call something a blocker that no verdict of the methods gives as a reason.
 """
@@ -32,10 +33,11 @@ from unmoor.policy.verdict import Reason, Verdict
 
 NODE_LOOKS = 4_000
 """By default blockers get so many looks in all, divided by the nodes that are left."""
+RESPECT = "unmoor.movedWorkloadRespect"
 LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (0.0, "lower it"),
-    "unmoor.movedWorkloadRespect": (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
+    RESPECT: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
     "unmoor.replacedTypeRespect": (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
@@ -82,10 +84,13 @@ def ranked(
         elif saving and (looks > 1 or ended.scope.prices_all):
             steps = len(freed[cause]) + 1 if ended.scope.prices_all else looks
             scope = replace(ended.scope, deleted=(), steps=steps)
-            # Such a setting is lifted for all nodes; a narrower search would find other commands.
-            if not (ended.is_complete and cause.reason is Reason.NOT_WORTH_IT):
+            # That wait ends for all nodes; a narrower search would find other commands.
+            if not (ended.is_complete and cause.name == RESPECT):
                 scope = replace(scope, nodes=frozenset(freed[cause]))
-            more = Sequence(_lifted(world, lifts[cause]), scope, ended.simulator, is_scored=False)
+            lapsed = _setting(RESPECT, 0.0)
+            more = Sequence(
+                _lifted(world, [lapsed, *lifts[cause]]), scope, ended.simulator, is_scored=False
+            )
             savings = [one.saving_per_hour for one in more]
             looks -= len(savings) + 1
             if more.is_complete:

@@ -158,7 +158,7 @@ class Blocker(Part):
     The saving is on top of the plan's, for lifting this blocker alone. Unless it isSimulated, it is
     an upper limit: the price of the nodes that nothing else keeps. If it isReplanned, it is the
     difference to a whole plan without the blocker, and may be negative. Otherwise it is an
-    estimate, for lifting the blocker after the last command.
+    estimate, for lifting the blocker after the last command, once moved workloads may move again.
     """
 
     kind: str
