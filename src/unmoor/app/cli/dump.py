@@ -78,9 +78,8 @@ def dump(
         count, plan = verified or (None, None)
         print_json(survey.summary() | facts | {"verifiedCommands": count, "verifiedPlan": plan})
         return
-    for line in replace(
-        survey, notes=tuple(filter(None, [gaps.about_namespaces(found)]))
-    ).warnings():
+    notes = (gaps.about_namespaces(found),) if survey.is_one_namespace else ()
+    for line in replace(survey, notes=notes).warnings():
         click.echo(f"warning: {line}", err=True)
     said = f"wrote {counted(len(found), 'object')} ({size:,} bytes)"
     said += "" if file == STDOUT else f" to {file}"

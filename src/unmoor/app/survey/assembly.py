@@ -97,8 +97,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         if found.objects["NodePool"]:
             notes.append("unmoor runs this cluster, and leaves the nodes of its NodePools alone")
     else:
-        notes = [controller_note(controller)]
-        notes = notes if controller is not Controller.NONE else []
+        notes = [] if controller is Controller.NONE else [controller_note(controller)]
         notes += _convert(found, store, offer.types, has_pools=has_pools)
         adoption.set_conditions(store, moment)
     if found.ignored:

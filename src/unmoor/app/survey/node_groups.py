@@ -134,9 +134,8 @@ def convert(found: Inventory, store: Store) -> str:
     note = f"{counted(len(groups), 'node group')} inferred from labels, with consolidation on"
     if unknown:
         note += f"; no minimum size is known for {named(tuple(unknown))}"
-        note += (
-            "" if found.autoscaler_status else f" (add ConfigMap {AUTOSCALER_STATUS} with --from)"
-        )
+        if not found.autoscaler_status:
+            note += f" (add ConfigMap {AUTOSCALER_STATUS} with --from)"
     return note
 
 

@@ -65,11 +65,10 @@ def compare(
         pairs = zip_longest(
             _commands(original, rename, steps, edit), _commands(copy, str, steps, edit)
         )
-        for number, (ours, theirs) in enumerate(pairs, start=1):
-            progress(f"comparing {what}: command {number}")
+        for count, (ours, theirs) in enumerate(pairs, start=1):
+            progress(f"comparing {what}: command {count}")
             if ours != theirs:
-                raise _differs(f"command {number} of {what}")
-            count += 1
+                raise _differs(f"command {count} of {what}")
         if count:
             return Proof(count, what)
     return Proof(0, "")

@@ -6,6 +6,7 @@ Must not: know where the view came from.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from math import ceil
 from statistics import mean
 
 from msgspec.structs import replace
@@ -93,7 +94,8 @@ def _rest_of_roll(sequence: Sequence, commands: list[document.Command]) -> str:
     left = sum(one.method == method and not one.is_refusal for one in sequence.verdicts)
     each_s = mean(one.duration_seconds for one in commands if one.method == method)
     words = f"{method} wants {counted(left, 'more node')}"
-    return f" ({words}, roughly {format_duration(round(left * each_s))})" if left else ""
+    minutes = ceil(left * each_s / 60)
+    return f" ({words}, roughly {format_duration(minutes * 60)})" if left else ""
 
 
 def _nodes(
