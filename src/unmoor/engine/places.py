@@ -116,13 +116,14 @@ def _standing(sources: Sources, node: Node) -> Place:
         labels, taints = {**labels, **_labels_of(machine)}, machine.spec.taints
     if machine is not None and not is_initialized:
         starting = (*starting, *machine.spec.startup_taints)
+        labels = {**names.with_aliases(labels), **labels}  # a CSI driver sets its own late
     # Who may run there is the same, and whoever finds no place elsewhere buys nothing for it.
     taints = tuple(one for one in taint.without(taints, starting) if not taint.is_going_soon(one))
     if sources.is_late:
         taints += tuple(one for one in node.spec.taints if taint.has(_EPHEMERAL, one))
     allocatable = _amounts(node.status.allocatable)
     if machine is not None and not is_initialized and allocatable is not None:
-        allocatable = _filled(allocatable, _amounts(machine.status.allocatable))
+        allocatable = filled(allocatable, _amounts(machine.status.allocatable))
     return Place(
         name=node.name,
         labels=labels,
@@ -142,7 +143,7 @@ def _to_come(sources: Sources) -> Place:
     name = site_of_machine(machine.name, is_namesake=sources.is_namesake)
     return Place(
         name=name,
-        labels={**_labels_of(machine), names.HOSTNAME: name},
+        labels={**names.with_aliases(_labels_of(machine)), names.HOSTNAME: name},
         taints=taint.without(machine.spec.taints, _EPHEMERAL),
         allocatable=_amounts(machine.status.allocatable) or {},
         is_initialized=False,
@@ -175,7 +176,7 @@ def _amounts(quantities: Quantities) -> dict[str, int] | None:
         return None
 
 
-def _filled(reported: dict[str, int], promised: Resources | None) -> dict[str, int]:
+def filled(reported: dict[str, int], promised: Resources | None) -> dict[str, int]:
     """What is missing or zero on the node is taken from its machine."""
     return {
         **(promised or {}),
@@ -195,7 +196,7 @@ def capacity_of(node: Node | None, machine: Machine | None) -> dict[str, int]:
     promised, _ = _readable(machine.status.capacity if machine is not None else {})
     if node is not None and node.is_initialized:
         promised = {name: promised[name] for name in unreadable if name in promised}
-    return {name: amount for name, amount in _filled(reported, promised).items() if amount > 0}
+    return {name: amount for name, amount in filled(reported, promised).items() if amount > 0}
 
 
 def _readable(written: Quantities) -> tuple[dict[str, int], list[str]]:

@@ -235,6 +235,11 @@ def normalised(key: str) -> str:
     return LABEL_ALIASES.get(key, key)
 
 
+def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels also under their older names, as kubelet, cloud and CSI driver set them."""
+    return {**labels, **{old: labels[new] for old, new in LABEL_ALIASES.items() if new in labels}}
+
+
 def domain_of(key: str) -> str:
     """Return the part of a key before its first "/", "" when there is none."""
     prefix, slash, _ = key.partition("/")
