@@ -159,3 +159,10 @@ async def test_the_sample_is_readable(
         assert (int(red) > 127) == (scheme == "dark")
         directory = Path(os.environ.get("UNMOOR_SCREENSHOTS", tmp_path))
         await page.screenshot(path=directory / f"plan-{width}-{scheme}.png")
+
+
+async def test_a_node_comes_without_any_command(browser: Browser, tmp_path: Path) -> None:
+    plan = halving(4)
+    plan = replace(plan, commands=(), nodes=(replace(plan.nodes[1], arrives_before=0),))
+    async with opened(browser, render(plan), tmp_path) as page:
+        await expect(page.locator(TILES)).to_contain_text("comes anyway")

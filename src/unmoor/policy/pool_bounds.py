@@ -34,9 +34,8 @@ def why_not_launched(look: Look, nodes: Sequence[Candidate], machines: Sequence[
     """Say why these machines may not replace these nodes, "" when they may."""
     for machine in machines:
         pool = machine.provisioner
-        most = integer(_annotation(look, pool, names.MAX_NODES))
-        if most is not None and (size := _size_after(look, pool, nodes, machines)) > most:
-            return f"NodePool {pool} would have {counted(size, 'node')}; limits.nodes is {most}"
+        if why := why_too_many(look, pool, nodes, machines):
+            return why
         for pair in _annotation(look, pool, names.MIN_VALUES).split(","):
             key, _, text = pair.partition("=")
             if (least := integer(text)) and look.simulation is not None:
@@ -46,6 +45,16 @@ def why_not_launched(look: Look, nodes: Sequence[Candidate], machines: Sequence[
                         f"a replacement would have {counted(number, 'value')} of {key} to choose "
                         f"from; minValues of NodePool {pool} is {least}"
                     )
+    return ""
+
+
+def why_too_many(
+    look: Look, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> str:
+    """Say how these machines in place of these nodes exceed ``limits.nodes``, "" if they do not."""
+    most = integer(_annotation(look, pool, names.MAX_NODES))
+    if most is not None and (size := _size_after(look, pool, nodes, machines)) > most:
+        return f"NodePool {pool} would have {counted(size, 'node')}; limits.nodes is {most}"
     return ""
 
 

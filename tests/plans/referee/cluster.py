@@ -155,7 +155,11 @@ class Cluster:
             ZONE: new["zone"],
             CAPACITY_TYPE: new["capacityType"],
             HOSTNAME: new["name"],
+            "topology.ebs.csi.aws.com/zone": new["zone"],
+            "failure-domain.beta.kubernetes.io/zone": new["zone"],
+            "beta.kubernetes.io/instance-type": type_name,
         }
+        labels |= {f"beta.{key}": labels[key] for key in ("kubernetes.io/arch", "kubernetes.io/os")}
         room = amounts(kind["resources"]) - amounts(dig(kind, "overhead"))
         node = Node(new["name"], labels, list(dig(template, "taints")), room, self._price(labels))
         for owner in self.objects["DaemonSet"].values():

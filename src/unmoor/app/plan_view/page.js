@@ -140,6 +140,7 @@ function fill(node, colour) {
 }
 
 function caption(node) {
+  if (node.comes > plan.commands.length) return "comes anyway";
   if (!isThere(node)) return node.comes > state.step ? `comes in #${node.comes}` : `gone in #${node.goes}`;
   return `${percent(use(node))} \u00b7 ${node.price === null ? "no price" : `${whole(node.price)} USD`}`;
 }

@@ -85,7 +85,8 @@ def headline(plan: Plan) -> str:
     """Give the whole plan in one sentence."""
     before, after = plan.before, plan.after
     if not plan.commands:
-        return f"No command: the cluster keeps its {counted(before.nodes, 'node')}."
+        more = f" and gets {after.nodes - before.nodes:,} more" * (after.nodes > before.nodes)
+        return f"No command: the cluster keeps its {counted(before.nodes, 'node')}{more}."
     known = [one.saving_per_hour for one in plan.commands if one.saving_per_hour is not None]
     text = saving(plan, sum(known) if known else None, before.price_per_hour)
     if known and len(known) < len(plan.commands):

@@ -8,6 +8,7 @@ Must not: remove a node, or move a pod that has one.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from math import inf
 
@@ -23,17 +24,21 @@ from unmoor.lifecycle.planning import commands, destinations
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import names, resources
+from unmoor.model.base import Key
 from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.policy import provisionable, stock
+from unmoor.policy import pool_bounds, provisionable, stock
+from unmoor.policy.look import Look
 from unmoor.policy.ownership import is_our_machine
 
 OVERDUE_S = 300
 """A machine that is not initialized at this age is taken to be stuck."""
+ORDERS_MAX = 3
+"""Machines ordered for one pod. If none takes it, launching and removing them would never end."""
 
 
 def due_at(machine: Machine, moment: Moment) -> float | None:
@@ -52,10 +57,12 @@ class Arrivals:
         self._world = world
         self._memory = provisioning.Memory()
         self._usage = Usage()
+        self._orders = Counter[Key]()
         self._due = {
             one.name: at
             for one in world.sorted(MACHINES)
-            if (at := due_at(one, world.moment)) is not None and is_our_machine(one, world.identity)
+            if (at := due_at(one, world.moment) or due_at(one, world.read_at)) is not None
+            and is_our_machine(one, world.identity)
         }
 
     @property
@@ -120,9 +127,15 @@ class Arrivals:
         bound = list(self._bind(pending, scene)) if pending else []
         if bound:
             _, _, plan = self._planned()
-        waiting = {pod.key for pod in world.pods_without_node()}
+        waiting = {
+            pod.key for pod in world.pods_without_node() if self._orders[pod.key] < ORDERS_MAX
+        }
         for planned in plan.machines:
-            if not waiting.isdisjoint(planned.pods):
+            is_full = pool_bounds.why_too_many(
+                Look(world, world.moment), planned.provisioner, (), [planned]
+            )
+            if not (is_full or waiting.isdisjoint(planned.pods)):
+                self._orders.update(planned.pods)
                 self._due[world.order(planned).name] = world.moment.after(commands.LAUNCH_S)
         return bound
 

@@ -111,7 +111,7 @@ def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -
     for name in dict.fromkeys((expected.name, *new.instance_types)):
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
-        variant = with_meta(replace(node, status=status), labels=labels)
+        variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
         found.append(Standing(made_of(Sources(variant, None, ()), daemons).place, view))
     return found
 

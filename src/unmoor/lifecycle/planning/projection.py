@@ -11,11 +11,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.engine.places import filled
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.pricing import cheapest_of, is_special
 from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
@@ -29,6 +31,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.node import Node, NodeSpec, NodeStatus
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import ProvisionerStatus, validate
+from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import hash_of
@@ -49,14 +52,19 @@ class Projection(View):
         super().__init__(view.settings, view.identity)
         self._copy(view)
         self.moment = moment
+        self.read_at: Moment = view.read_at if isinstance(view, Projection) else moment
+        """The time of the input."""
         self.launched: dict[str, Node] = {}
         """Every node that has come so far, by name."""
         self._types = stock.by_name(view)
         self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.MACHINES))}
         self._numbers = Counter[str]()
+        self.ordered: set[str] = set()
+        """The names of the Machines that are not from the input."""
         if isinstance(view, Projection):
             self._names.update(view.launched)
             self.launched |= view.launched
+            self.ordered |= view.ordered
         else:
             self._finish_running()
             self.stamp()
@@ -188,12 +196,12 @@ class Projection(View):
         machine = msgspec.convert(body, Machine)
         machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
         self.put(machine)
+        self.ordered.add(name)
         return machine
 
     def start(self, machine: Machine, types: Iterable[str], wanted: Requirements) -> Node:
         """Give a machine an initialized node, of the offering that a cloud would pick."""
-        is_ordered_here = machine.uid == machine.name
-        name = machine.name if is_ordered_here else self._next_name(NEW)
+        name = machine.name if machine.name in self.ordered else self._next_name(NEW)
         offered = (cheapest_of(self._types[one], wanted) for one in types)
         choice = min(offered, key=lambda one: (is_special(one.type), one.order))
         labels = {
@@ -220,14 +228,20 @@ class Projection(View):
         return self.launched[name]
 
     def initialize(self, machine: Machine, node: Node) -> Node:
-        """Make a machine's node ready, without the taints of its start."""
+        """Make a machine's node ready, with its labels and devices, without startup taints."""
         passing = {*names.EPHEMERAL_TAINTS, *(one.identity for one in machine.spec.startup_taints)}
         taints = tuple(one for one in node.spec.taints if one.identity not in passing)
         done = {names.REGISTERED: names.TRUE, names.INITIALIZED: names.TRUE}
+        labels = names.with_aliases(machine.metadata.labels) | node.metadata.labels | done
+        status = replace(node.status, conditions=(conditions.true(READY),))
+        with suppress(QuantityError):
+            reported = resources.parse_resources(status.allocatable)
+            room = filled(reported, resources.parse_resources(machine.status.allocatable))
+            status = replace(status, allocatable=dict(resources.render(room)))
         node = replace(
-            with_meta(node, labels=node.metadata.labels | done),
+            with_meta(node, labels=labels),
             spec=replace(node.spec, taints=taints),
-            status=replace(node.status, conditions=(conditions.true(READY),)),
+            status=status,
         )
         self.put(node)
         self.put(machine)
@@ -236,7 +250,7 @@ class Projection(View):
         return node
 
     def _next_name(self, prefix: str) -> str:
-        while (name := f"{prefix}-{self._numbers[prefix]}") in self._names:
+        while (name := f"{prefix}-{self._numbers[prefix]}") in self._names or self.pods_on(name):
             self._numbers[prefix] += 1
         self._names.add(name)
         return name
