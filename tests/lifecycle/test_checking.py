@@ -79,6 +79,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     ("pdb-invalid", two(), most("some"), most(1)),
     ("pdb-selects-nothing", two(), budget(selector={"app": "wbe"}), budget()),
     ("pod-without-owner", A, pod("web-1", "a", owners=[]), WEB),
+    ("pod-tolerates-cordon", (), two(spec={"tolerations": [{"operator": "Exists"}]}), two()),
     ("grace-exceeds-deadline", DEADLINE, grace(301), grace(300)),
     ("grace-exceeds-deadline", grace(121), node("a", kind=names.SPOT), A),
     ("do-not-evict-everywhere", (), two(annotations={names.DO_NOT_EVICT: "true"}), two(**TIMED)),

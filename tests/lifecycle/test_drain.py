@@ -17,7 +17,7 @@ from unmoor.lifecycle.effects import Evict, Patch, Terminate
 from unmoor.model import names
 from unmoor.model.base import Key, ObjectMeta
 from unmoor.model.cadence import Cadence
-from unmoor.model.kinds import CLAIMS, Resource
+from unmoor.model.kinds import CLAIMS, PODS, Resource
 from unmoor.model.scheduling import ClaimSource, ClaimSpec, Volume
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
@@ -321,3 +321,19 @@ def test_r1_pods_that_came_just_before_the_cordon_are_no_rounds() -> None:
 
     assert {"late", "web-0"} <= set(world.names("Pod"))
     assert not {Reason.RETURNING_PODS, Reason.DRAINED} & reasons(world, row)
+
+
+def test_r1_pods_that_come_back_are_left_alone_while_others_are_waited_for() -> None:
+    row = by_person()
+    world = World(node(), pod("slow", owners=(), grace_s=600))
+    for number in range(3):
+        world.put(pod(f"web-{number}"))
+        world.run(row, for_s=15)
+        world.drop(world.view.all(PODS)["shop", f"web-{number}"])
+    world.put(pod("web-3"))
+    world.run(row, for_s=25)
+    assert "web-3" not in [one.ref.name for one in world.done(Evict)]
+
+    world.drop(world.view.all(PODS)["shop", "slow"])
+    world.run(row, for_s=15)
+    assert "web-3" in [one.ref.name for one in world.done(Evict)]

@@ -25,7 +25,6 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.instance import price_at
 from unmoor.model.moment import rfc3339
 from unmoor.model.node import Node
-from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
 from unmoor.sim import virtual
@@ -180,11 +179,6 @@ class Trial:
                 return self.replacement_nodes().get(binding.to, binding.to)
         return None
 
-    def stays_pending(self, pod: Pod) -> bool:
-        """It was pending when the plan was made, and the plan has no node for it."""
-        was = self._dumped.get(kinds.PODS, pod.name, pod.namespace) if self._dumped else None
-        return was is not None and was.uid == pod.uid and self.target(pod.key) is None
-
     def _price(self, view: View) -> float:
         types = {one.name: one for one in self.survey.types}
         prices = (price_at(types, node.metadata.labels) or 0 for node in view.sorted(kinds.NODES))
@@ -206,8 +200,6 @@ class _AsPlanned(Scheduler):
         target = self._trial.target(wish.pod.key)
         now = self.stage.clock.now()
         own = super().choose(wish, floor)
-        if not isinstance(own, No) and self._trial.stays_pending(wish.pod):
-            return No(len(floor.sites), problem="the plan leaves it pending")
         if isinstance(own, No) or target is None or target not in floor.sites:
             return own
         if now.mono > self._held.setdefault(wish.pod.uid, now.mono) + PATIENCE_S:

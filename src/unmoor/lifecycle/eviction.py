@@ -233,7 +233,9 @@ def ask(
     is_due = _is_due_together(view, plan, memory, moment)
     effects: list[AnyEffect] = []
     wakes: list[float] = []
-    for pod in plan.turn:
+    # Their last eviction is of use only when the machine can end right after it.
+    are_last = all(is_returning(view, memory, pod) for pod in plan.waiting)
+    for pod in (one for one in plan.turn if are_last or not is_returning(view, memory, one)):
         budgets = _state_of(budgets_of[pod.uid])
         known = tries.get(pod.uid) or _returned(view, pod, memory, budgets, moment)
         if known is not None:
@@ -277,17 +279,13 @@ def _is_due_together(view: View, plan: Plan, memory: Memory, moment: Moment) -> 
     """Pods that keep coming back are asked together, or they would never all be passed at once.
 
     Each round waits longer: a pod that has not started goes the moment it is asked, and its
-    successor may be here in the same moment. Once only such pods are left, and no budget holds one,
-    they are asked as soon as they come.
+    successor may be here in the same moment. While no budget holds one, they are asked as soon as
+    they come.
     """
     if moment.mono >= memory.together_at:
         return True
-    for pod in plan.waiting:
-        answer = view.answer(Asked.EVICTION, pod.uid)
-        is_refused = answer is not None and answer.problem is not None
-        if is_refused or not is_returning(view, memory, pod):
-            return False
-    return True
+    answers = (view.answer(Asked.EVICTION, pod.uid) for pod in plan.waiting)
+    return all(one is None or one.problem is None for one in answers)
 
 
 def _returned(

@@ -24,6 +24,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from unmoor.model import names, taint
 from unmoor.model.base import Key
 from unmoor.model.kinds import KINDS, PODS
 from unmoor.model.moment import Moment
@@ -132,3 +133,9 @@ def waited_for(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple
 def stuck(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
     """Return the pods that should be gone and are not: no longer waited for, but reported."""
     return tuple(pod for pod in pods if standing_of(pod, moment, patience) is STUCK)
+
+
+def may_return(pod: Pod) -> bool:
+    """R1: the scheduler may put its successor on a cordoned node."""
+    cordon = taint.Taint(key=names.UNSCHEDULABLE, effect=taint.NO_SCHEDULE)
+    return not pod.is_naked and taint.tolerates_all(pod.spec.tolerations, (cordon,))

@@ -37,6 +37,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-invalid": (Severity.ERROR, "it may block every eviction in its namespace"),
     "pdb-selects-nothing": (Severity.WARNING, "the pods that it was meant for are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
+    "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
     "grace-exceeds-deadline": (Severity.WARNING, "pods may be killed before they have shut down"),
     "do-not-evict-everywhere": (Severity.WARNING, "these nodes are neither renewed nor merged"),
     "pod-immovable": (Severity.WARNING, "nodes with these pods cannot be removed or replaced"),

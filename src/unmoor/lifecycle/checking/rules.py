@@ -15,6 +15,7 @@ from unmoor.model.snapshot import View
 _CHECKS: tuple[Callable[[Cluster], Iterator[Finding]], ...] = (
     pod_budgets.check,
     workloads.without_owner,
+    workloads.tolerating_cordon,
     workloads.long_grace,
     workloads.protected,
     workloads.one_per_node,

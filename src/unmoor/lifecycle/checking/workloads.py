@@ -18,6 +18,7 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.wording import counted, joined, named
 from unmoor.policy import drain, protection
+from unmoor.policy.pods import may_return
 
 SPOT_NOTICE_S = 120.0
 """How long before it reclaims a spot instance EC2 says so."""
@@ -33,6 +34,14 @@ def without_owner(cluster: Cluster) -> Iterator[Finding]:
         why = f"it runs on {pod.node_name}, and no controller would create it again"
         fix = "run it from a Deployment, StatefulSet or Job"
         yield cluster.finding("pod-without-owner", f"pod/{'/'.join(pod.key)}", why, fix)
+
+
+def tolerating_cordon(cluster: Cluster) -> Iterator[Finding]:
+    """Find workloads whose pods can come back to a node that is being drained (R1)."""
+    for name, pods in cluster.by_workload(filter(may_return, cluster.evictable)).items():
+        why = f"a toleration matches {names.UNSCHEDULABLE} ({counted(len(pods), 'pod')})"
+        fix = "name the taints that it needs in its tolerations, or run it as a DaemonSet"
+        yield cluster.finding("pod-tolerates-cordon", name, why, fix)
 
 
 def long_grace(cluster: Cluster) -> Iterator[Finding]:

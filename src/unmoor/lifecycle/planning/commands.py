@@ -33,6 +33,8 @@ LAUNCH_S = 60
 """Assumed from the order of a machine until its node is initialized."""
 START_S = 10
 """Assumed from the end of a pod until its successor is ready."""
+END_S = 2
+"""Assumed from the end of a drain until its node is gone."""
 LONG_GRACE_S = 300
 MONEY_DIGITS = 6
 
@@ -142,6 +144,7 @@ def _duration_s(
     quiet_s = sum(row.quiet_s(world.settings.cadence) for row in methods.rows({command.method}))
     turns = max((ceil(one.used / max(one.allowed, 1)) for one in budgets), default=1)
     drain_s = max(grace_s) + turns * START_S if grace_s else 0
+    drain_s = max(drain_s, world.settings.cadence.cordon_quiet_s) + END_S
     launch_s = LAUNCH_S if command.replacements else 0
     return ceil(quiet_s + launch_s + world.settings.load_balancer_wait_s + drain_s)
 
@@ -176,6 +179,9 @@ def _risks(
         )
     if owner is not None and (claims := claims_of(pod)):
         yield RiskKind.VOLUME_MOVES, f"it starts only when claim {', '.join(claims)} has followed"
+    if pods.may_return(pod):
+        message = "it tolerates the cordon: its successors may land here, and be evicted again"
+        yield RiskKind.MAY_RETURN, message
     for wish in command.plan.given_up.get(pod.key, ()):
         yield RiskKind.PREFERENCE_GIVEN_UP, f"it gives up {wish}"
 

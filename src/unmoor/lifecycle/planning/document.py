@@ -93,6 +93,7 @@ class RiskKind(StrEnum):
     CUT_OFF = "cut-off"
     VOLUME_MOVES = "volume-moves"
     PREFERENCE_GIVEN_UP = "preference-given-up"
+    MAY_RETURN = "may-return"
     NO_PLACE = "no-place"
 
 
