@@ -116,7 +116,9 @@ class Trial:
             await world.clock.sleep(WARM_UP_S - 1 if self.is_warm else 1)
             survey = await _dumped(world)
             self._dumped = survey.store
-            sequence = Sequence(Projection(survey.store, survey.moment), scope)
+            projection = Projection(survey.store, survey.moment)
+            projection.pass_time(1 if self.is_warm else 0)  # to the controller's next look
+            sequence = Sequence(projection, scope)
             self.plan, self.arrivals = list(sequence), sequence.arrivals.seen
             if not self.is_warm:
                 await unmoor.start()

@@ -6,7 +6,7 @@ Must not: choose a command other than by ``policy.methods``.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from math import inf
+from math import ceil, inf
 
 import msgspec
 from msgspec.structs import replace
@@ -33,6 +33,8 @@ NODE_STEPS = 50_000
 """By default a plan has so many commands, divided by the nodes: each takes a look at them all."""
 STEPS_LEAST = 10
 WAIT_S = 900.0
+ROUNDING_S = 0.05
+"""Verdicts round the time left to a tenth of a second."""
 
 
 class Scope(msgspec.Struct, frozen=True, kw_only=True):
@@ -125,7 +127,7 @@ class Sequence:
             wait_s = _next_look_s(look, proposal.verdicts, arrival_s)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
-            self.world.pass_time(wait_s)
+            self.world.pass_time(wait_s + ROUNDING_S)
         self.is_complete, self.verdicts, self.end = True, proposal.verdicts, "nothing more pays"
         if idle_s < inf:
             minutes = format_duration(-(-idle_s // 60) * 60)
@@ -187,4 +189,4 @@ def _next_look_s(look: Look, verdicts: tuple[Verdict, ...], arrival_s: float) ->
     if arrival_s < inf:
         left.append(arrival_s)
     poll_s = max(look.view.settings.cadence.deprovisioning_poll_s, 1.0)
-    return (max(min(left), 0) // poll_s + 1) * poll_s if left else inf
+    return max(ceil(min(left) / poll_s), 1) * poll_s if left else inf
