@@ -170,6 +170,32 @@ async def a_terminated_instance_is_not_listed_as_if_it_were_there(ground: Ground
     await eventually(ground, is_going)
 
 
+async def _stopped(ground: Ground) -> str:
+    made = await ground.cloud.create(request(ground))
+    await until(ground, made.provider_id, InstanceState.RUNNING)
+    await ground.set_power(made.provider_id, is_on=False)
+    await until(ground, made.provider_id, InstanceState.STOPPED)
+    return made.provider_id
+
+
+@case
+async def a_stopped_machine_is_listed_and_can_be_terminated(ground: Ground) -> None:
+    provider_id = await _stopped(ground)
+
+    assert await listed(ground) == [provider_id]
+    await ground.cloud.terminate(provider_id)
+    await until(ground, provider_id, InstanceState.TERMINATED)
+
+
+@case
+async def a_machine_that_is_started_again_is_no_longer_reported_stopped(ground: Ground) -> None:
+    provider_id = await _stopped(ground)
+    await ground.set_power(provider_id, is_on=True)
+
+    assert not (await state_of(ground, provider_id)).is_powered_off
+    await until(ground, provider_id, InstanceState.RUNNING)
+
+
 @case
 async def a_machine_that_dies_is_seen_to_be_gone(ground: Ground) -> None:
     made = await ground.cloud.create(request(ground))

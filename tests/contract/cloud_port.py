@@ -41,6 +41,10 @@ class Ground(Protocol):
         """Everything is to be had again."""
         ...
 
+    async def set_power(self, provider_id: str, *, is_on: bool) -> None:
+        """Stop a machine, or start it again."""
+        ...
+
     async def pull_the_plug(self, provider_id: str) -> None:
         """Let a machine die without a word."""
         ...

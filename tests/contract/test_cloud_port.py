@@ -33,7 +33,7 @@ from unmoor.sim.apiserver import Server
 from unmoor.sim.direct import DirectApi
 
 CLOSING_S = 0.1
-QUICK = MachineDelays(launch_s=(0.2, 0.5), shut_down_s=(0.2, 0.5))
+QUICK = MachineDelays(launch_s=(0.2, 0.5), shut_down_s=(0.2, 0.5), stop_s=(0.2, 0.5))
 
 
 class SimulatedGround:
@@ -53,6 +53,10 @@ class SimulatedGround:
 
     async def restock(self) -> None:
         await self._stock({UNAVAILABLE: ""})
+
+    async def set_power(self, provider_id: str, *, is_on: bool) -> None:
+        ref = INSTANCES.ref(provider_id.rpartition("/")[2])
+        await self.api.patch(ref, {"spec": {"poweredOff": not is_on}})
 
     async def pull_the_plug(self, provider_id: str) -> None:
         await self.api.delete(INSTANCES.ref(provider_id.rpartition("/")[2]))

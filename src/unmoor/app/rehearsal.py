@@ -350,7 +350,7 @@ class Rehearsal:
         leaked = [
             instance.name
             for instance in store.sorted(kinds.INSTANCES)
-            if instance.status.phase in {"Pending", "Running"}
+            if instance.status.phase not in {"ShuttingDown", "Terminated"}
             and not instance.spec.is_terminating
             and instance.provider_id not in known
         ]

@@ -49,6 +49,8 @@ _STATES = {
     "": InstanceState.PENDING,
     "Pending": InstanceState.PENDING,
     "Running": InstanceState.RUNNING,
+    "Stopping": InstanceState.STOPPING,
+    "Stopped": InstanceState.STOPPED,
     "ShuttingDown": InstanceState.SHUTTING_DOWN,
     "Terminated": InstanceState.TERMINATED,
 }
@@ -284,6 +286,8 @@ def _name_in(provider_id: str) -> str:
 
 def _state(instance: Instance) -> InstanceState:
     state = _STATES.get(instance.status.phase, InstanceState.PENDING)
+    if state is InstanceState.STOPPED and not instance.spec.is_powered_off:
+        state = InstanceState.PENDING
     has_to_go = instance.spec.is_terminating or instance.is_deleting
     return InstanceState.SHUTTING_DOWN if has_to_go and not state.is_going else state
 

@@ -95,15 +95,20 @@ class InstanceSpec(Struct):
     taints: tuple[dict[str, str], ...] = ()
     tags: dict[str, str] = {}
     is_terminating: bool = field(default=False, name="terminate")
+    is_powered_off: bool = field(default=False, name="poweredOff")
 
 
 class InstanceStatus(Struct):
-    """What became of it: phase Pending, Running, ShuttingDown or Terminated."""
+    """What became of it: phase Pending, Running, Stopping, Stopped, ShuttingDown or Terminated.
+
+    ``restarts``: how often it was powered on after a stop.
+    """
 
     phase: str = "Pending"
     node_name: str = ""
     launched_at: datetime | None = None
     running_at: datetime | None = None
+    restarts: int = 0
 
 
 class Instance(Object):

@@ -26,6 +26,10 @@ class InstanceState(StrEnum):
 
     PENDING = "pending"
     RUNNING = "running"
+    STOPPING = "stopping"
+    """On its way to STOPPED; it may still write to its volumes."""
+    STOPPED = "stopped"
+    """Powered off, but not gone: it may be started again (PENDING), or terminated."""
     SHUTTING_DOWN = "shutting-down"
     TERMINATED = "terminated"
 
@@ -33,6 +37,11 @@ class InstanceState(StrEnum):
     def is_going(self) -> bool:
         """It has been told to go: garbage collection leaves it alone (spec 6.2)."""
         return self in {self.SHUTTING_DOWN, self.TERMINATED}
+
+    @property
+    def is_powered_off(self) -> bool:
+        """Nothing runs on it: it is stopped or terminated, and not just on its way there."""
+        return self in {self.STOPPED, self.TERMINATED}
 
 
 class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):

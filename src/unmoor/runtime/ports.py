@@ -216,7 +216,10 @@ class Cloud(Protocol):
         ...
 
     async def get(self, provider_id: str) -> CloudInstance:
-        """One instance; "not-found" when it does not exist (any more)."""
+        """One instance; "not-found" when it does not exist (any more).
+
+        Never from a cache: "stopped" and "terminated" are taken as proof that nothing runs on it.
+        """
         ...
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:

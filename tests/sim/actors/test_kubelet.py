@@ -69,6 +69,26 @@ async def test_a_booted_machine_becomes_a_ready_node() -> None:
 
 
 @in_virtual_time
+async def test_a_kubelet_is_silent_without_power_and_returns_with_a_new_boot_id() -> None:
+    cluster = Cluster()
+    machines = Machines(cluster.stage, AT_ONCE)
+    async with cluster.playing(machines, kubelets(cluster)):
+        name = await boot(cluster)
+        await cluster.wait(60)
+        boot_ids = set()
+        for _ in range(3):
+            boot_ids.add(cluster.server.get(NODES.ref(name))["status"]["nodeInfo"]["bootID"])
+            await machines.power_off(name)
+            await cluster.wait(1000)
+            assert age_s(cluster, name) >= 1000
+
+            await machines.power_on(name)
+            await cluster.wait(11)
+            assert age_s(cluster, name) <= 10
+        assert len(boot_ids) == 3
+
+
+@in_virtual_time
 async def test_a_lease_is_renewed_every_ten_seconds_and_goes_with_its_node() -> None:
     cluster = Cluster()
     async with cluster.playing(kubelets(cluster)):

@@ -98,6 +98,11 @@ def ready_condition(now: datetime, *, is_ready: bool) -> JSON:
     return {**condition, "message": "kubelet is posting ready status"}
 
 
+def restarted(instance: Instance) -> JSON:
+    """The status of a node whose machine was powered on again: a new boot id."""
+    return {"status": {"nodeInfo": {"bootID": f"{instance.uid}-{instance.status.restarts}"}}}
+
+
 def heartbeat(now: datetime) -> JSON:
     """The status of a node about which there is nothing new."""
     return {"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": rfc3339(now)}]}}

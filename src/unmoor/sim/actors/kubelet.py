@@ -70,6 +70,7 @@ class HollowKubelets(Actor):
         self.types = types
         self.delays = delays
         self._registered: set[str] = set()
+        self._restarts: dict[str, int] = {}
         self._leased: set[str] = set()
         self._beat_at: dict[str, float] = {}
         self._silent_until: dict[str, float] = {}
@@ -188,12 +189,19 @@ class HollowKubelets(Actor):
         if not self.plays(name):
             return None
         self._registered.add(name)
+        await self._post_restart(node)
         crash_at = self._draw_crash(node, moment)
         if crash_at is not None and crash_at <= moment.mono:
             self._crash_at.pop(node.uid)
             self.crash(name, self.stage.draw("crash", f"{name}/{crash_at}", self.delays.crash_s))
             return None
         return earliest(crash_at, await self._post_status(node, moment))
+
+    async def _post_restart(self, node: Node) -> None:
+        instance = self.store.get(INSTANCES, node.name)
+        if instance is not None and instance.status.restarts > self._restarts.get(instance.uid, 0):
+            await self.stage.patch(node, hollow.restarted(instance), subresource="status")
+            self._restarts[instance.uid] = instance.status.restarts
 
     async def _register(self, name: str, moment: Moment) -> float | None:
         instance = self.store.get(INSTANCES, name)

@@ -4,6 +4,10 @@ Pending, after a while Running; told to go, ShuttingDown, after a while Terminat
 longer while forgotten. A machine may also die: it is Terminated from one moment to the next, and
 nobody is told. (To pull the plug of one by hand: ``kubectl delete instance``.)
 
+With ``spec.poweredOff`` it loses power at once: Stopping, after a while Stopped. Without, it starts
+again: Pending, then Running. By hand:
+``kubectl patch instance NAME --type merge -p '{"spec":{"poweredOff":true}}'``.
+
 Must not: touch nodes. What runs on a machine, and falls silent with it, is the kubelet's part.
 """
 
@@ -24,6 +28,7 @@ class MachineDelays(msgspec.Struct, frozen=True, kw_only=True):
 
     launch_s: Seconds = (2.0, 15.0)
     shut_down_s: Seconds = (5.0, 40.0)
+    stop_s: Seconds = (2.0, 10.0)
     forget_s: Seconds = (600.0, 600.0)
     mean_life_h: float | None = None
 
@@ -45,6 +50,14 @@ class Machines(Actor):
         if instance is not None:
             await self._become(instance, "Terminated")
 
+    async def power_off(self, name: str) -> None:
+        """Cut the power of one machine. Raises ApiError when there is no such Instance."""
+        await self.api.patch(INSTANCES.ref(name), {"spec": {"poweredOff": True}})
+
+    async def power_on(self, name: str) -> None:
+        """Start a machine again once it has stopped. Raises as ``power_off`` does."""
+        await self.api.patch(INSTANCES.ref(name), {"spec": {"poweredOff": False}})
+
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Every change of an Instance concerns that Instance."""
         del kind
@@ -60,9 +73,18 @@ class Machines(Actor):
             return None
         phase = instance.status.phase or "Pending"
         since = self._in_phase_since(instance, phase, moment)
+        if requested := _requested_phase(instance, phase):
+            more = {"restarts": instance.status.restarts + 1} if requested == "Pending" else None
+            await self._become(instance, requested, more)
+            return None
+        return await self._advance(instance, phase, since, moment)
+
+    async def _advance(
+        self, instance: Instance, phase: str, since: float, moment: Moment
+    ) -> float | None:
         match phase:
-            case "Pending" | "Running" if instance.spec.is_terminating:
-                await self._become(instance, "ShuttingDown")
+            case "Stopping" | "Stopped":
+                return await self._stop(instance, since, moment)
             case "Pending":
                 due = since + self._draw("launch", instance, self.delays.launch_s)
                 if moment.mono < due:
@@ -83,6 +105,14 @@ class Machines(Actor):
                 await self.stage.delete(instance)
         return None
 
+    async def _stop(self, instance: Instance, since: float, moment: Moment) -> float | None:
+        if instance.status.phase == "Stopping":
+            due = since + self._draw("stop", instance, self.delays.stop_s)
+            if moment.mono < due:
+                return due
+            await self._become(instance, "Stopped")
+        return None
+
     async def _live(self, instance: Instance, since: float, moment: Moment) -> float | None:
         if self.delays.mean_life_h is None:
             return None
@@ -94,7 +124,7 @@ class Machines(Actor):
         return None
 
     async def _become(
-        self, instance: Instance, phase: str, more: dict[str, str] | None = None
+        self, instance: Instance, phase: str, more: dict[str, Any] | None = None
     ) -> None:
         body = {"status": {"phase": phase, **(more or {})}}
         await self.stage.patch(instance, body, subresource="status")
@@ -105,10 +135,24 @@ class Machines(Actor):
         if known is not None and known[0] == phase:
             return known[1]
         status, meta = instance.status, instance.metadata
-        stamped = {"Pending": meta.creation_timestamp, "Running": status.running_at}.get(phase)
+        pending_at = None if status.restarts else meta.creation_timestamp
+        stamped = {"Pending": pending_at, "Running": status.running_at}.get(phase)
         since = moment.mono - moment.since_s(stamped)
         self._since[instance.name] = (phase, since)
         return since
 
     def _draw(self, what: str, instance: Instance, seconds: Seconds) -> float:
         return self.stage.draw(what, instance.uid, seconds)
+
+
+def _requested_phase(instance: Instance, phase: str) -> str:
+    """Return the phase that its spec asks for now, "" when it asks for no change."""
+    match phase:
+        case "Pending" | "Running" | "Stopping" | "Stopped" if instance.spec.is_terminating:
+            return "ShuttingDown"
+        case "Pending" | "Running" if instance.spec.is_powered_off:
+            return "Stopping"
+        case "Stopped" if not instance.spec.is_powered_off:
+            return "Pending"
+        case _:
+            return ""
