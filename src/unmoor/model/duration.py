@@ -85,6 +85,21 @@ def format_duration(seconds: float) -> str:
     return sign + text
 
 
+def format_go(seconds: float) -> str:
+    """Print seconds as Go does, for messages that match the kubelet's: 1h0m0s, 1m0s, 1ms, 0s."""
+    left = abs(round(seconds * 10**9))
+    sign = "-" if seconds < 0 else ""
+    if 0 < left < _NANOSECONDS["s"]:
+        unit = next(unit for unit in ("ms", "\u00b5s", "ns") if left >= _NANOSECONDS[unit])
+        return f"{sign}{_number(left, _NANOSECONDS[unit])}{unit}"
+    text = ""
+    for unit, nanoseconds in _PRINTED:
+        count, left = divmod(left, nanoseconds)
+        if count or text:
+            text += f"{count}{unit}"
+    return f"{sign}{text}{_number(left, _NANOSECONDS['s'])}s"
+
+
 def _number(amount: int, unit: int) -> str:
     """``amount / unit`` in decimal, without trailing zeros; ``unit`` is a power of ten."""
     whole, part = divmod(amount, unit)

@@ -1,0 +1,193 @@
+"""Which priority buckets does a KubeletConfiguration ask for, and is it valid? (004:30-38, 60-70)
+
+What the kubelet refuses is refused in the kubelet's words. What it accepts silently, but can hardly
+be meant, is a warning. An invalid configuration leaves the feature off.
+
+Must not: read a file, or know any pod.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from unmoor.model import duration
+
+PERIOD = "shutdownGracePeriod"
+CRITICAL_PERIOD = "shutdownGracePeriodCriticalPods"
+BY_PRIORITY = "shutdownGracePeriodByPodPriority"
+SECONDS = "shutdownGracePeriodSeconds"
+GATE = "GracefulNodeShutdown"
+PRIORITY_GATE = "GracefulNodeShutdownBasedOnPodPriority"
+CRITICAL_PRIORITY = 2_000_000_000
+"""Pods of this priority and above are critical."""
+
+
+class Bucket(msgspec.Struct, frozen=True, rename="camel"):
+    """Pods from ``priority`` up to the next bucket's get ``period_s`` whole seconds."""
+
+    priority: int
+    period_s: int
+
+
+class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """The three fields and the two feature gates, with the kubelet's defaults."""
+
+    period_s: float = 0.0
+    critical_period_s: float = 0.0
+    by_priority: tuple[Bucket, ...] = ()
+    gate: bool = True
+    priority_gate: bool = True
+
+    @property
+    def buckets(self) -> tuple[Bucket, ...]:
+        """The effective table, lowest priority first; equal priorities keep their order."""
+        if not self.gate:
+            return ()
+        if self.priority_gate and self.by_priority:
+            ordered = sorted(self.by_priority, key=lambda one: one.priority)
+            return tuple(Bucket(one.priority, max(one.period_s, 0)) for one in ordered)
+        if self.period_s <= 0 or not 0 <= self.critical_period_s <= self.period_s:
+            return ()
+        # Rounded to nanoseconds first: 2.3 - 1.3 is less than 1 in floating point.
+        regular_s = int(round(self.period_s - self.critical_period_s, 9))
+        return Bucket(0, regular_s), Bucket(CRITICAL_PRIORITY, int(self.critical_period_s))
+
+    @property
+    def is_active(self) -> bool:
+        """True when a shutdown is to be delayed and pods are to be terminated."""
+        return bool(self.buckets)
+
+    @property
+    def requested_s(self) -> int:
+        """The delay that logind must allow: the sum of all buckets."""
+        return sum(one.period_s for one in self.buckets)
+
+
+class Parsed(msgspec.Struct, frozen=True):
+    """A configuration as read. With any ``errors``, ``config`` is the inactive default."""
+
+    config: Config = Config()
+    errors: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+def parse(document: object) -> Parsed:
+    """Read a decoded KubeletConfiguration (None: an empty file); other fields are ignored.
+
+    Never raises: every error is collected.
+    """
+    errors: list[str] = []
+    fields = _mapping("KubeletConfiguration", document, errors)
+    gates = _mapping("featureGates", fields.get("featureGates"), errors)
+    period_s = _duration_s(PERIOD, fields.get(PERIOD), errors)
+    config = Config(
+        period_s=period_s or 0.0,
+        critical_period_s=_duration_s(CRITICAL_PERIOD, fields.get(CRITICAL_PERIOD), errors) or 0.0,
+        by_priority=_table(fields.get(BY_PRIORITY), errors),
+        gate=_gate(GATE, gates.get(GATE), errors),
+        priority_gate=_gate(PRIORITY_GATE, gates.get(PRIORITY_GATE), errors),
+    )
+    if config.gate and period_s is not None and config.critical_period_s > period_s:
+        critical = _named(CRITICAL_PERIOD, config.critical_period_s)
+        errors.append(f"{critical} must be <= {_named(PERIOD, period_s)}")
+    errors.extend(_violations(config))
+    if errors:
+        return Parsed(errors=tuple(f"invalid configuration: {error}" for error in errors))
+    return Parsed(config, warnings=tuple(_warnings(config)))
+
+
+def _violations(config: Config) -> Iterator[str]:
+    periods = {PERIOD: config.period_s, CRITICAL_PERIOD: config.critical_period_s}
+    has_period = max(periods.values()) > 0
+    for field, seconds in periods.items():
+        if config.gate and seconds != 0 and seconds < 1:
+            yield f"{_named(field, seconds)} must be either zero or otherwise >= 1 sec"
+    if has_period and not config.gate:
+        yield f"specifying {PERIOD} or {CRITICAL_PERIOD} requires feature gate {GATE}"
+    if config.by_priority and not config.priority_gate:
+        yield f"Specifying {BY_PRIORITY} requires feature gate {PRIORITY_GATE}"
+    elif config.by_priority and has_period:
+        yield f"Cannot specify both {BY_PRIORITY} and {PERIOD} at the same time"
+
+
+def _warnings(config: Config) -> Iterator[str]:
+    if config.is_active and not config.by_priority:
+        regular, critical = config.buckets
+        reserved = _named(CRITICAL_PERIOD, config.critical_period_s)
+        if not regular.period_s:  # R23
+            total = _named(PERIOD, config.period_s)
+            yield f"{reserved} takes all of {total}: regular pods get 0 s; raise {PERIOD}"
+        if not critical.period_s:
+            yield f"{reserved}: critical pods get 0 s; set it to a part of {PERIOD}"
+    if config.by_priority and not config.gate:
+        yield f"{BY_PRIORITY} has no effect: turn on feature gate {GATE}"
+    for index, one in enumerate(config.by_priority):
+        if one.period_s <= 0:
+            field = f"{BY_PRIORITY}[{index}].{SECONDS}"
+            yield f"{field} is {one.period_s}: pods of priority {one.priority} get 0 s; raise it"
+    for priority, count in Counter(one.priority for one in config.by_priority).items():
+        if count > 1:
+            yield f"{BY_PRIORITY} has priority {priority} {count} times: keep one entry"
+
+
+def _named(field: str, seconds: float) -> str:
+    return f"{field} {{{duration.format_go(seconds)}}}"
+
+
+def _wrong(field: str, value: object, wanted: str) -> str:
+    return f"{field} {reprlib.repr(value)} must be {wanted}"
+
+
+def _mapping(field: str, value: object, errors: list[str]) -> Mapping[object, object]:
+    if isinstance(value, Mapping):
+        return value
+    if value is not None:
+        errors.append(_wrong(field, value, "a mapping"))
+    return {}
+
+
+def _gate(name: str, value: object, errors: list[str]) -> bool:
+    if not isinstance(value, bool | None):
+        errors.append(_wrong(f"featureGates.{name}", value, "true or false"))
+    return value is not False
+
+
+def _duration_s(field: str, value: object, errors: list[str]) -> float | None:
+    """0 when absent, None when unreadable."""
+    if value is None:
+        return 0.0
+    if not isinstance(value, str):
+        errors.append(_wrong(field, value, "a duration with a unit, as in 30s"))
+        return None
+    try:
+        return duration.parse(value)
+    except duration.DurationError as error:
+        errors.append(f"{field} {error}")
+        return None
+
+
+def _table(value: object, errors: list[str]) -> tuple[Bucket, ...]:
+    if not isinstance(value, list | tuple):
+        if value is not None:
+            errors.append(_wrong(BY_PRIORITY, value, f"a list of priority and {SECONDS}"))
+        return ()
+    buckets = []
+    for index, item in enumerate(value):
+        field = f"{BY_PRIORITY}[{index}]"
+        entry = _mapping(field, item, errors)
+        priority = _integer(f"{field}.priority", entry.get("priority"), 32, errors)
+        period_s = _integer(f"{field}.{SECONDS}", entry.get(SECONDS), 64, errors)
+        buckets.append(Bucket(priority, period_s))
+    return tuple(buckets)
+
+
+def _integer(field: str, value: object, bits: int, errors: list[str]) -> int:
+    if type(value) is int and -(2 ** (bits - 1)) <= value < 2 ** (bits - 1):
+        return value
+    if value is not None:
+        errors.append(_wrong(field, value, f"a {bits}-bit integer"))
+    return 0

@@ -1,0 +1,73 @@
+"""What do a node that shuts down and its pods say in the API? (004:40-49, 87-97)
+
+The texts are the kubelet's; people and tools compare them literally. Functions return strategic
+merge patches for the ``status`` subresource.
+
+Must not: decide when any of it is written.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from unmoor.model.base import JSON, condition_of
+from unmoor.model.moment import rfc3339
+from unmoor.model.pod import Pod
+
+NOT_READY_REASON = "KubeletNotReady"
+NOT_READY_MESSAGE = "node is shutting down"
+TERMINATED_REASON = "Terminated"
+TERMINATED_MESSAGE = "Pod was terminated in response to imminent node shutdown."
+DISRUPTION_REASON = "TerminationByKubelet"
+REJECTED_REASON = "NodeShutdown"
+REJECTED_MESSAGE = "Pod was rejected as the node is shutting down."
+REJECTED_STATUS_MESSAGE = f"Pod was rejected: {REJECTED_MESSAGE}"
+
+
+def not_ready(now: datetime) -> JSON:
+    """The node's Ready condition during a shutdown (R21)."""
+    ready = {
+        "type": "Ready",
+        "status": "False",
+        "reason": NOT_READY_REASON,
+        "message": NOT_READY_MESSAGE,
+        "lastHeartbeatTime": rfc3339(now),
+        "lastTransitionTime": rfc3339(now),
+    }
+    return {"status": {"conditions": [ready]}}
+
+
+def rejected() -> JSON:
+    """A pod refused at admission. No toleration, priority or owner exempts one."""
+    status = {"phase": "Failed", "reason": REJECTED_REASON, "message": REJECTED_STATUS_MESSAGE}
+    return {"status": status}
+
+
+def stopping(pod: Pod, now: datetime) -> JSON:
+    """A pod that has been sent SIGTERM: not ready, so that Services stop sending it traffic."""
+    return {"status": {"conditions": [_condition(pod, "Ready", "False", now)]}}
+
+
+def disrupted(pod: Pod, now: datetime) -> JSON:
+    """Why the pod ends: reason, message and DisruptionTarget, without a phase."""
+    target = _condition(pod, "DisruptionTarget", "True", now)
+    target |= {"reason": DISRUPTION_REASON, "message": TERMINATED_MESSAGE}
+    status = {"reason": TERMINATED_REASON, "message": TERMINATED_MESSAGE, "conditions": [target]}
+    return {"status": status}
+
+
+def terminated(pod: Pod, now: datetime) -> JSON:
+    """A pod whose containers have all stopped: Failed unless it had succeeded, and never ready."""
+    status = disrupted(pod, now)["status"]
+    status["phase"] = "Succeeded" if pod.status.phase == "Succeeded" else "Failed"
+    for kind in ("Ready", "ContainersReady", "PodReadyToStartContainers"):
+        status["conditions"].append(_condition(pod, kind, "False", now))
+    return {"status": status}
+
+
+def _condition(pod: Pod, kind: str, status: str, now: datetime) -> JSON:
+    condition = {"type": kind, "status": status}
+    before = condition_of(pod.status.conditions, kind)
+    if before is None or before.status != status:
+        condition["lastTransitionTime"] = rfc3339(now)
+    return condition

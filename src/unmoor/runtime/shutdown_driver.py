@@ -1,0 +1,190 @@
+"""Who executes the effects of the shutdown state machine? One driver, for every kind of node.
+
+Each call is a task of its own and the driver awaits none, so a port that hangs holds up nothing.
+An idle driver has no timer.
+
+Must not: decide anything, or end with a lock held.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import suppress
+from datetime import datetime
+from typing import assert_never
+
+from unmoor.lifecycle.shutdown import graceful, protocol
+from unmoor.lifecycle.shutdown.protocol import Call, Immediate, Input, Result
+from unmoor.policy.shutdown.config import Config
+from unmoor.runtime.shutdown_ports import ShutdownPorts
+
+
+class ShutdownDriver:
+    """The shutdown manager of one node. ``state`` is for reading: admission, health, tests."""
+
+    def __init__(self, config: Config, ports: ShutdownPorts) -> None:
+        """Nothing happens before ``run``."""
+        self._ports = ports
+        self._first = graceful.start(config)
+        self.state = self._first.state
+        self._tasks: dict[asyncio.Task[None], bool] = {}
+        """What is under way, and whether it ends with the bus connection."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._saving = asyncio.Lock()
+        self._changed = asyncio.Event()
+        self._ended = asyncio.Event()
+        self._bug: Exception | None = None
+
+    async def run(self) -> None:
+        """Run, once, until cancelled. No failure of a port ends it; the lock goes with it."""
+        try:
+            self._apply(self._first)
+            await self._ended.wait()
+            assert self._bug is not None
+            raise self._bug
+        finally:
+            self._ended.set()
+            self._wake_at(None)
+            for task in self._tasks:
+                task.cancel()
+            if self.state.link.lock is not None:
+                self._do(protocol.Release(self.state.link.lock))
+            if self.state.config.is_active:
+                self._do(protocol.Disconnect())
+
+    async def until(self, holds: Callable[[graceful.State], bool]) -> None:
+        """Wait until something holds of the state."""
+        while not holds(self.state):
+            await self._changed.wait()
+
+    async def started(self) -> str:
+        """Wait for the first start, retries included; return why it was given up, else ""."""
+        await self.until(lambda state: not state.is_starting)
+        return "" if self.state.link.has_started else self.state.link.error
+
+    def _take(self, event: Input) -> None:
+        if self._ended.is_set():
+            for release in protocol.discard(event):
+                self._do(release)
+            return
+        try:
+            self._apply(graceful.advance(self.state, event, self._ports.clock.now()))
+        except Exception as bug:  # noqa: BLE001 - raised by run(), which releases the lock
+            self._bug = bug
+            self._ended.set()
+
+    def _apply(self, transition: graceful.Transition) -> None:
+        self.state = transition.state
+        for effect in transition.effects:
+            if isinstance(effect, Immediate):
+                self._do(effect)
+            else:
+                is_on_bus = isinstance(effect, protocol.Bus | protocol.Override)
+                self._spawn(self._attempt(effect), is_on_bus=is_on_bus)
+        self._wake_at(transition.wake_at)
+        self._changed.set()
+        self._changed.clear()
+
+    def _wake_at(self, at: float | None) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if at is not None:
+            self._timer = asyncio.get_running_loop().call_at(at, self._take, protocol.Tick())
+
+    def _spawn(self, work: Coroutine[None, None, None], *, is_on_bus: bool) -> None:
+        task = asyncio.create_task(work, name="shutdown call")
+        self._tasks[task] = is_on_bus
+        task.add_done_callback(self._tasks.pop)
+
+    def _do(self, effect: Immediate) -> None:
+        ports = self._ports
+        try:
+            match effect:
+                case protocol.Release(lock):
+                    ports.logind.release(lock)
+                case protocol.Disconnect():
+                    for task in filter(self._tasks.get, self._tasks):
+                        task.cancel()
+                    ports.logind.disconnect()
+                case protocol.SetGauges(record):
+                    ports.telemetry.set_gauges(_unix_s(record.start_time), _unix_s(record.end_time))
+                case protocol.Log():
+                    ports.telemetry.log(effect)
+                case never:
+                    assert_never(never)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - the next must follow
+            if not isinstance(effect, protocol.Log):
+                self._do(protocol.Log("error", "An effect failed", f"{effect}: {error!r}"))
+
+    async def _attempt(self, call: Call) -> None:
+        limit_s = protocol.limit_s(call)
+        limit = asyncio.timeout(limit_s)
+        try:
+            async with limit:
+                result = await self._call(call)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - any is an outcome
+            if not _is_abandoned():
+                why = f"no answer within {limit_s:g} s" if limit.expired() else str(error)
+                self._take(protocol.Failed(call, why or repr(error), limit.expired()))
+        else:
+            self._take(protocol.Done(call, result))
+
+    def _call(self, call: Call) -> Awaitable[Result]:
+        ports = self._ports
+        match call:
+            case protocol.Kill(_, pod, grace_s):
+                return ports.killer.kill(pod, grace_s)
+            case protocol.Load():
+                return ports.store.load()
+            case protocol.Save(record):
+                return self._save(record)
+            case protocol.Bus("subscribe"):
+                return self._subscribe()
+            case protocol.Bus(method):
+                answer: Awaitable[Result] = getattr(ports.logind, method)()
+                return answer
+            case protocol.Override(limit_s):
+                return ports.logind.override(limit_s)
+            case _:
+                return self._call_node(call)
+
+    def _call_node(self, call: protocol.NodeCall) -> Awaitable[Result]:
+        node = self._ports.node
+        match call:
+            case protocol.Mark(is_shutting_down):
+                return node.announce() if is_shutting_down else node.withdraw()
+            case protocol.ListPods():
+                return node.active_pods()
+            case protocol.CheckVolumes(_, pods):
+                return node.mounted(pods)
+            case protocol.Flush():
+                return node.flush()
+            case protocol.Notice():
+                return node.publish(call)
+            case never:
+                assert_never(never)
+
+    async def _save(self, record: protocol.Record) -> None:
+        async with self._saving:
+            await self._ports.store.save(record)
+
+    async def _subscribe(self) -> None:
+        self._spawn(self._listen(await self._ports.logind.subscribe()), is_on_bus=True)
+
+    async def _listen(self, signals: AsyncIterator[object]) -> None:
+        with suppress(Exception, asyncio.CancelledError):  # however it ends, the bus is lost
+            async for value in signals:
+                self._take(protocol.Signal(value))
+        if not _is_abandoned():
+            self._take(protocol.BusLost())
+
+
+def _is_abandoned() -> bool:
+    """True in a task that the driver has cancelled; a port may also raise CancelledError itself."""
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
+
+
+def _unix_s(time: datetime | None) -> int:
+    return 0 if time is None else int(time.timestamp())

@@ -1,0 +1,39 @@
+"""The simulated logind keeps the contract."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+
+import pytest
+
+from tests.contract.logind import CASES, Host
+from unmoor.sim import virtual
+from unmoor.sim.logind import LogindClient, SimulatedLogind
+
+
+class SimulatedHost:
+    def __init__(self) -> None:
+        self.logind = SimulatedLogind()
+
+    def client(self) -> LogindClient:
+        return LogindClient(self.logind)
+
+    async def count_locks(self) -> int:
+        return len(self.logind.locks)
+
+    async def request_reboot(self) -> None:
+        self.logind.request_shutdown()
+
+    async def is_going_down(self) -> bool:
+        return self.logind.going_down.is_set()
+
+    async def cancel(self) -> None:
+        self.logind.cancel()
+
+    async def restart_bus(self) -> None:
+        self.logind.drop_bus()
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_simulated_logind(case: Callable[[Host], Coroutine[None, None, None]]) -> None:
+    virtual.run(case(SimulatedHost()))
