@@ -25,6 +25,7 @@ from unmoor.model.pod import Pod
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import Stage
+from unmoor.sim.actors.attacher import Attacher, AttacherDelays
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
 from unmoor.sim.actors.machines import MachineDelays, Machines
 
@@ -59,13 +60,14 @@ async def play(options: PlayOptions, tell: Callable[[Event], None]) -> None:
         types = {one.name: one for one in ec2_types()}
         played = HollowKubelets(stage, types, faster(KubeletDelays(), options.speed))
         machines = Machines(stage, faster(MachineDelays(), options.speed))
+        attacher = Attacher(stage, faster(AttacherDelays(), options.speed), played.plays)
 
         def heard(kind: str, old: Any | None, new: Any | None) -> None:
             for subject, state, about in changes(kind, old, new, played.plays):
                 tell(Event(clock.now().wall, subject, state, about))
 
         stage.store.subscribe(heard)
-        await stage.run((machines, played))
+        await stage.run((machines, played, attacher))
 
 
 def faster(delays: Any, speed: float) -> Any:

@@ -71,6 +71,8 @@ SPOT = "spot"
 ON_DEMAND = "on-demand"
 
 # Karpenter annotations.
+CONTROLLER_MANAGED_ATTACH = "volumes.kubernetes.io/controller-managed-attach-detach"
+"""On a node: its kubelet leaves attaching and detaching volumes to the controller manager."""
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
 """On a claim: the node that its volume is being made for."""
 BIND_COMPLETED = "pv.kubernetes.io/bind-completed"

@@ -20,12 +20,21 @@ class NodeSpec(Struct):
     taints: tuple[Taint, ...] = ()
 
 
+class AttachedVolume(Struct):
+    """API reference: v1.AttachedVolume."""
+
+    name: str = ""
+    device_path: str = ""
+
+
 class NodeStatus(Struct):
     """API reference: v1.NodeStatus; quantities as written."""
 
     capacity: dict[str, str | int | float] = {}
     allocatable: dict[str, str | int | float] = {}
     conditions: tuple[Condition, ...] = ()
+    volumes_in_use: tuple[str, ...] = ()
+    volumes_attached: tuple[AttachedVolume, ...] = ()
 
 
 class Node(Object):

@@ -45,6 +45,22 @@ class Container(Struct):
     restart_policy: str | None = None
 
 
+class ContainerStateDetails(Struct):
+    """Of a container's state, only which one is set is read."""
+
+
+class ContainerState(Struct):
+    """API reference: v1.ContainerState."""
+
+    waiting: ContainerStateDetails | None = None
+    terminated: ContainerStateDetails | None = None
+
+    @property
+    def may_be_running(self) -> bool:
+        """The kubelet has reported it neither as waiting nor as terminated."""
+        return self.waiting is None and self.terminated is None
+
+
 class ContainerStatus(Struct):
     """What a container has been given, which may not be what it asks for any more.
 
@@ -55,6 +71,7 @@ class ContainerStatus(Struct):
     name: str = ""
     resources: ResourceRequirements | None = None
     allocated_resources: dict[str, str | int | float] = {}
+    state: ContainerState = ContainerState()
 
 
 class PreferredSchedulingTerm(Struct):

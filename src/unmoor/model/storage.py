@@ -44,6 +44,7 @@ class PersistentVolumeSpec(Struct):
     """API reference: v1.PersistentVolumeSpec."""
 
     storage_class_name: str = ""
+    access_modes: tuple[str, ...] = ()
     node_affinity: VolumeNodeAffinity | None = None
     csi: CSIVolume | None = None
     aws_elastic_block_store: DiskSource | None = None

@@ -14,6 +14,7 @@ from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import Resource
 
 Manifest = tuple[Ref, JSON]
+CSI_DRIVER = f"block.{names.SIM_GROUP}"
 
 
 def make(
@@ -98,3 +99,31 @@ def settings(name: str, namespace: str, data: dict[str, str]) -> Manifest:
     """The settings ConfigMap."""
     ref, body = make(kinds.CONFIG_MAPS, name, namespace=namespace)
     return ref, {**body, "data": data}
+
+
+def storage_class(name: str = "block", *, is_zonal: bool = False) -> Manifest:
+    """A class of CSI volumes, reachable from the first consumer's zone or from everywhere."""
+    ref, body = make(kinds.STORAGE_CLASSES, name)
+    mode = "WaitForFirstConsumer" if is_zonal else "Immediate"
+    return ref, {**body, "provisioner": CSI_DRIVER, "volumeBindingMode": mode}
+
+
+def stateful_set(
+    app: str, namespace: str, replicas: int, pod: JSON | None = None, class_name: str = "block"
+) -> Manifest:
+    """A StatefulSet whose pods start in parallel, each with a ReadWriteOnce volume ``data``."""
+    claim = {
+        "accessModes": ["ReadWriteOnce"],
+        "storageClassName": class_name,
+        "resources": {"requests": {"storage": "1Gi"}},
+    }
+    return workload(
+        kinds.STATEFUL_SETS,
+        app,
+        namespace,
+        pod or template(app, {}),
+        replicas=replicas,
+        serviceName=app,
+        podManagementPolicy="Parallel",
+        volumeClaimTemplates=[{"metadata": {"name": "data"}, "spec": claim}],
+    )

@@ -27,6 +27,7 @@ from unmoor.runtime.reconcilers import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.story import Observer
 from unmoor.sim.actors.actor import Actor, Stage
+from unmoor.sim.actors.attacher import AttacherDelays
 from unmoor.sim.actors.cast import everybody
 from unmoor.sim.actors.garbage import GarbageCollector
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
@@ -45,6 +46,7 @@ class Delays(msgspec.Struct, frozen=True, kw_only=True):
 
     kubelet: KubeletDelays = KubeletDelays()
     machine: MachineDelays = MachineDelays()
+    attacher: AttacherDelays = AttacherDelays()
 
 
 class World:
@@ -74,12 +76,15 @@ class World:
         self.stage = Stage(self.api, self.clock, Random(f"cast/{seed}"))
         self.kubelets = HollowKubelets(self.stage, types, delays.kubelet)
         self.machines = Machines(self.stage, delays.machine)
+        self.actors: Sequence[Actor] = ()
+        """The cast, once it plays."""
+        self._delays = delays
         self._garbage = GarbageCollector(self.api, self.clock, resources=self.server.kinds)
         self._tasks: list[asyncio.Task[None]] = []
 
     def cast(self) -> Sequence[Actor]:
         """Everybody but unmoor and the garbage collector, in the order of their entrance."""
-        return everybody(self.machines, self.kubelets, self.server.resources)
+        return everybody(self.machines, self.kubelets, self.server.resources, self._delays.attacher)
 
     async def last(self) -> None:
         """Return never; raise when one of the cast crashes."""
@@ -87,8 +92,9 @@ class World:
 
     async def __aenter__(self) -> Self:
         """Let the cast play."""
+        self.actors = self.cast()
         self._tasks = [
-            asyncio.create_task(self.stage.run(self.cast()), name="cast"),
+            asyncio.create_task(self.stage.run(self.actors), name="cast"),
             asyncio.create_task(self._garbage.run(), name="garbage collector"),
             asyncio.create_task(send_bookmarks(self.server, self.clock), name="bookmarks"),
         ]

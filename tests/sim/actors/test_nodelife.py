@@ -10,6 +10,7 @@ from unmoor.model.base import JSON, condition_of
 from unmoor.model.kinds import NODES, PODS
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
 from unmoor.sim.actors.nodelife import NodeLife
+from unmoor.sim.actors.pod_gc import PodGC
 
 QUICK = KubeletDelays(start_s=(0, 0), stop_s=(0, 0))
 FOR_EVER = [{"operator": "Exists"}]
@@ -37,7 +38,7 @@ async def served(**of_the_pod: Any) -> AsyncIterator[tuple[Cluster, HollowKubele
     """A cluster with the node a, on which the pod web runs."""
     cluster = Cluster()
     kubelets, nodelife = cast(cluster)
-    async with cluster.playing(kubelets, nodelife):
+    async with cluster.playing(kubelets, nodelife, PodGC(cluster.stage)):
         await cluster.add_node("a")
         await cluster.add_pod("web", "a", **of_the_pod)
         await cluster.until(lambda: cluster.running("web"))
@@ -185,7 +186,7 @@ async def test_the_out_of_service_taint_lets_hanging_pods_go() -> None:
         out = {"key": names.OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"}
         taints = [*node["spec"]["taints"], out]
         await cluster.patch(NODES.ref("a"), {"spec": {"taints": taints}})
-        await cluster.wait(1)
+        await cluster.wait(21)
 
         assert cluster.pod("web") is None
         assert cluster.running("keeps") == []

@@ -32,6 +32,7 @@ from unmoor.sim.actors.deployments import Deployments, ReplicaSets
 from unmoor.sim.actors.jobs import Jobs
 from unmoor.sim.actors.kubelet import HOLLOW, RUN_SECONDS, HollowKubelets, KubeletDelays
 from unmoor.sim.actors.nodelife import NodeLife
+from unmoor.sim.actors.pod_gc import PodGC
 from unmoor.sim.actors.scheduler import Scheduler
 from unmoor.sim.actors.statefulsets import StatefulSets
 from unmoor.sim.apiserver import Server
@@ -257,7 +258,7 @@ def test_our_cast(name: str) -> None:
         kubelets = HollowKubelets(stage, TYPES_BY_NAME, QUICK)
         makers = (Scheduler, Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, Budgets)
         cast = [maker(stage) for maker in makers]
-        async with playing(stage, kubelets, NodeLife(stage, GRACE_S), *cast):
+        async with playing(stage, kubelets, NodeLife(stage, GRACE_S), PodGC(stage), *cast):
             await namespace(api, "case")
             await CASES[name](Ground(api, clock, kubelets, "case"))
 

@@ -22,12 +22,14 @@ from unmoor.model.base import JSON, Ref
 from unmoor.model.node_template import ID_FILTERS
 from unmoor.model.selection import Selection, Wish
 from unmoor.model.wording import counted
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.controller import Options
 from unmoor.runtime.ports import Api, ApiError
 from unmoor.runtime.story import Observer
 from unmoor.sim.actors import restored
 from unmoor.sim.actors.actor import Actor
 from unmoor.sim.actors.nodelife import NodeLife
+from unmoor.sim.actors.pod_gc import PodGC
 from unmoor.sim.actors.scheduler import Scheduler
 from unmoor.sim.actors.volumes import Volumes
 from unmoor.sim.world import Delays, Process, World
@@ -84,6 +86,8 @@ class Restored(World):
                 f"the dump lacks {counted(missing, 'owner')} of pods: each is taken to want the "
                 "pods that it has, and a DaemonSet none on new nodes"
             )
+        self.kubelets.mounts.is_enabled = False
+        self.stage.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)
         for node in survey.store.sorted(kinds.NODES):
             if node.is_initialized and not node.is_ready:
                 self.kubelets.crash(node.name, FOREVER_S)
@@ -106,6 +110,7 @@ class Restored(World):
             self.machines,
             self.kubelets,
             NodeLife(self.stage),
+            PodGC(self.stage),
             self.scheduler,
             self.successors,
             restored.RestoredDaemonSets(self.stage),

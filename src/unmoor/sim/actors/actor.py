@@ -12,6 +12,7 @@ Must not: know any particular actor, or poll.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, ClassVar, Literal, TypeAlias
@@ -20,6 +21,7 @@ from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import JSON, Object, Ref
 from unmoor.model.kinds import KINDS, ref_of
 from unmoor.model.moment import Moment
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, PatchType, PortError
 from unmoor.runtime.queue import WorkQueue
@@ -49,9 +51,18 @@ class Stage:
         self.store = Store()
         self.tell: Callable[[Publish], None] = _unheard
         """Who takes the events of actors: nobody, where no person looks at the cluster."""
+        self.options = ControllerManagerOptions()
+        """What the control plane was started with; set it before the actors play."""
+        self.metrics: Counter[str] = Counter()
+        """The actors' counters, by series as Prometheus writes it: ``name{label="value"}``."""
         self._seed = dice.getrandbits(64)
         self._jitter = Random(f"{self._seed}/jitter")
         self.informer = Informer(api, self.store, clock, jitter=self._jitter.random)
+
+    def count(self, metric: str, **labels: str) -> None:
+        """Add one to a counter."""
+        pairs = ",".join(f'{label}="{value}"' for label, value in sorted(labels.items()))
+        self.metrics[f"{metric}{{{pairs}}}"] += 1
 
     def draw(self, what: str, who: str, seconds: Seconds) -> float:
         """Draw a delay. The same question gets the same answer, whatever happened in between."""
@@ -74,6 +85,14 @@ class Stage:
                 actor.enter()
             for actor in actors:
                 tasks.create_task(actor.run(), name=type(actor).__name__)
+
+    async def read(self, ref: Ref) -> None:
+        """Read an object live into the mirror, if it exists. Other errors are raised."""
+        try:
+            self.store.fold(ref.kind, await self.api.get(ref))
+        except ApiError as error:
+            if error.code != NOT_FOUND:
+                raise
 
     async def create(self, ref: Ref, body: JSON) -> None:
         """Create an object; one that is there already is looked at instead."""
@@ -109,15 +128,15 @@ class Stage:
             raise
         self.store.fold(ref.kind, answer)
 
-    async def delete(self, obj: Object, *, grace_s: int | None = None) -> None:
-        """Delete just this object; one that is gone already is fine."""
+    async def delete(self, obj: Object, *, grace_s: int | None = None) -> bool:
+        """Delete just this object; return False if it was gone already."""
         ref = ref_of(obj)
         try:
             answer = await self.api.delete(ref, DeleteOptions(uid=ref.uid, grace_s=grace_s))
         except ApiError as error:
             self._forget_if_gone(ref, error)
             if error.code == NOT_FOUND:
-                return
+                return False
             if error.code == CONFLICT:
                 await self._refresh(ref)
             raise
@@ -125,6 +144,7 @@ class Stage:
             self.store.fold(ref.kind, answer)
         if grace_s == 0 and not obj.metadata.finalizers:
             self.store.forget(ref.kind, ref.key, ref.uid)
+        return True
 
     async def _refresh(self, ref: Ref) -> None:
         """Somebody else was first: see what they did, before the next try."""

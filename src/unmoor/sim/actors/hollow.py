@@ -53,7 +53,11 @@ def node(instance: Instance, kind: InstanceType | None) -> JSON:
     return {
         "apiVersion": NODES.api_version,
         "kind": NODES.kind,
-        "metadata": {"name": instance.name, "labels": labels},
+        "metadata": {
+            "name": instance.name,
+            "labels": labels,
+            "annotations": {names.CONTROLLER_MANAGED_ATTACH: names.TRUE},
+        },
         "spec": {
             "providerID": instance.provider_id,
             "taints": [*(dict(one) for one in spec.taints), not_ready],

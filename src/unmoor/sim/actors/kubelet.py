@@ -28,8 +28,9 @@ from unmoor.model.moment import HOUR, Moment, earliest
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.runtime.ports import ApiError, PortError
-from unmoor.sim.actors import hollow
+from unmoor.sim.actors import hollow, pod_volumes
 from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key, Seconds, Stage
+from unmoor.sim.actors.mounts import Mounts
 
 HOLLOW = f"{names.SIM_GROUP}/hollow"
 """Label of a node without an Instance that is played all the same."""
@@ -48,6 +49,7 @@ class KubeletDelays(msgspec.Struct, frozen=True, kw_only=True):
     ready_s: Seconds = (5.0, 15.0)
     start_s: Seconds = (1.0, 5.0)
     stop_s: Seconds = (0.5, 5.0)
+    unmount_s: Seconds = (0.2, 1.0)
     lease_every_s: float = 10.0
     status_every_s: float = 300.0
     mean_h_between_crashes: float | None = None
@@ -57,7 +59,7 @@ class KubeletDelays(msgspec.Struct, frozen=True, kw_only=True):
 class HollowKubelets(Actor):
     """Plays all simulated nodes. ``types``: what a machine of each instance type has."""
 
-    kinds: ClassVar[tuple[str, ...]] = (INSTANCES.kind, NODES.kind, PODS.kind)
+    kinds: ClassVar[tuple[str, ...]] = (INSTANCES.kind, NODES.kind, *pod_volumes.KINDS)
 
     def __init__(
         self,
@@ -69,6 +71,7 @@ class HollowKubelets(Actor):
         super().__init__(stage)
         self.types = types
         self.delays = delays
+        self.mounts = Mounts(stage, self.mark, delays.unmount_s)
         self._registered: set[str] = set()
         self._restarts: dict[str, int] = {}
         self._leased: set[str] = set()
@@ -101,8 +104,10 @@ class HollowKubelets(Actor):
 
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Instances and nodes concern their node; a pod concerns itself once it is bound."""
-        if kind == PODS.kind:
-            self._look_at_pod(old, new)
+        if kind in pod_volumes.KINDS:
+            self.mounts.look(kind, old, new)
+            if kind == PODS.kind:
+                self._look_at_pod(old, new)
         elif new is not None:
             self.mark(("node", new.name))
             if kind == INSTANCES.kind or old is None or old.is_ready != new.is_ready:
@@ -110,6 +115,7 @@ class HollowKubelets(Actor):
                     self.mark(("pod", *pod.key))
         elif kind == NODES.kind and old is not None:
             self._leased.discard(old.name)
+            self.mounts.forget(old.name)
         elif old is not None:
             self._registered.discard(old.name)
 
@@ -128,6 +134,8 @@ class HollowKubelets(Actor):
                 return await self._renew(moment)
             case ("node", name):
                 return await self._play_node(name, moment)
+            case ("volumes", name):
+                return await self.mounts.play(name, moment) if self.plays(name) else None
             case (_, namespace, name):
                 return await self._play_pod(namespace, name, moment)
             case _:
@@ -189,6 +197,7 @@ class HollowKubelets(Actor):
         if not self.plays(name):
             return None
         self._registered.add(name)
+        self.mounts.look_at_node(node)
         await self._post_restart(node)
         crash_at = self._draw_crash(node, moment)
         if crash_at is not None and crash_at <= moment.mono:
@@ -275,7 +284,7 @@ class HollowKubelets(Actor):
 
     async def _start(self, pod: Pod, moment: Moment) -> float | None:
         node = self.store.node(pod.node_name)
-        if node is None or not node.is_ready:
+        if node is None or not node.is_ready or self.mounts.holds_up(pod, node):
             return None
         bound_at = self._bound_at.setdefault(pod.uid, moment.mono)
         due = bound_at + self.stage.draw("start", pod.uid, self.delays.start_s)

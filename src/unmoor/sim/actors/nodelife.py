@@ -2,8 +2,7 @@
 
 A cordon gets its taint. A lease that has not been renewed for 50 s makes the node's Ready unknown,
 and its pods not ready. Ready False or Unknown gets two taints each, and a NoExecute taint sends
-away the pods that do not tolerate it, or not for so long. Pods whose node is gone are removed by
-force, and so are terminating pods on an out-of-service node that is not ready.
+away the pods that do not tolerate it, or not for so long. Force deletion is ``pod_gc``.
 
 Leases are not watched: a node's is read when it would be stale, which finds out just as early.
 
@@ -18,22 +17,22 @@ from typing import Any, ClassVar
 
 import msgspec
 
+from unmoor.lifecycle.effects import Publish
 from unmoor.model import names, taint
 from unmoor.model.base import JSON, Condition, condition_of
 from unmoor.model.cluster import Lease
-from unmoor.model.kinds import LEASES, NODES, PODS
+from unmoor.model.kinds import LEASES, NODES, PODS, ref_of
 from unmoor.model.moment import Moment, earliest, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.taint import NO_EXECUTE, NO_SCHEDULE, Taint
+from unmoor.policy.shutdown.pod_gc import disruption_target
 from unmoor.runtime.ports import ApiError
 from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key, Stage
 
 GRACE_S = 50.0
 """How old a lease may be: the default of ``--node-monitor-grace-period`` since Kubernetes 1.32."""
-ORPHANED_S = 40.0
-"""How long a pod's node has to be gone before the pod is removed (pod garbage collector)."""
 
 _OURS = (
     (names.UNSCHEDULABLE, NO_SCHEDULE),
@@ -46,7 +45,7 @@ _OURS = (
 
 
 class NodeLife(Actor):
-    """Plays the node life cycle, taint eviction and pod garbage collection."""
+    """Plays the node life cycle and taint eviction."""
 
     kinds: ClassVar[tuple[str, ...]] = (NODES.kind, PODS.kind)
 
@@ -56,7 +55,6 @@ class NodeLife(Actor):
         self.grace_s = grace_s
         self._seen_at: dict[str, float] = {}
         self._renewed: dict[str, datetime | None] = {}
-        self._orphaned_at: dict[str, float] = {}
 
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """A node concerns itself and, where pods may have to go, its pods."""
@@ -77,12 +75,7 @@ class NodeLife(Actor):
                 self.mark(("pod", *pod.key))
 
     def _look_at_pod(self, old: Pod | None, new: Pod | None) -> None:
-        if new is None:
-            if old is not None:
-                self._orphaned_at.pop(old.uid, None)
-        elif new.node_name and (
-            old is None or not old.node_name or old.is_deleting != new.is_deleting
-        ):
+        if new and new.node_name and (old is None or not old.node_name or old.uid != new.uid):
             self.mark(("pod", *new.key))
 
     async def play(self, key: Key, moment: Moment) -> float | None:
@@ -167,30 +160,17 @@ class NodeLife(Actor):
 
     async def _play_pod(self, pod: Pod, moment: Moment) -> float | None:
         node = self.store.node(pod.node_name)
-        if node is None:
-            return await self._collect(pod, moment)
-        self._orphaned_at.pop(pod.uid, None)
-        if pod.is_deleting:
-            if _is_out_of_service(node):
-                await self.stage.delete(pod, grace_s=0)
+        if node is None or pod.is_deleting:
             return None
         leaves_at = _leaves_at(pod, node, moment)
-        if leaves_at is not None and leaves_at <= moment.mono:
-            await self.stage.delete(pod)
-            return None
-        return leaves_at
-
-    async def _collect(self, pod: Pod, moment: Moment) -> float | None:
-        if not pod.node_name:
-            return None
-        orphaned_at = self._orphaned_at.setdefault(pod.uid, moment.mono)
-        due = orphaned_at + ORPHANED_S
-        if moment.mono < due:
-            return due
-        if not pod.is_terminal:
-            body = {"status": {"phase": "Failed"}}
-            await self.stage.patch(pod, body, subresource="status")
-        await self.stage.delete(pod, grace_s=0)
+        if leaves_at is None or moment.mono < leaves_at:
+            return leaves_at
+        text = f"Marking for deletion Pod {pod.namespace}/{pod.name}"
+        self.stage.tell(Publish(regarding=ref_of(pod), reason="TaintManagerEviction", message=text))
+        why = "Taint manager: deleting due to NoExecute taint"
+        status = {"conditions": [disruption_target("DeletionByTaintManager", why, moment.wall)]}
+        await self.stage.patch(pod, {"status": status}, how="strategic", subresource="status")
+        await self.stage.delete(pod)
         return None
 
 
@@ -245,13 +225,8 @@ def _leaves_at(pod: Pod, node: Node, moment: Moment) -> float | None:
     return leaves_at
 
 
-def _is_out_of_service(node: Node) -> bool:
-    return not node.is_ready and any(one.key == names.OUT_OF_SERVICE for one in node.spec.taints)
-
-
-def _sends_away(node: Node) -> tuple[Any, ...]:
-    hard = [one for one in node.spec.taints if one.effect == NO_EXECUTE]
-    return (hard, _is_out_of_service(node))
+def _sends_away(node: Node) -> list[Taint]:
+    return [one for one in node.spec.taints if one.effect == NO_EXECUTE]
 
 
 def _facts(node: Node) -> tuple[Any, ...]:

@@ -17,6 +17,7 @@ Must not: attach anything, or look at pods but for the claims that they bring al
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, ClassVar
 
 from unmoor.engine.volumes import MIGRATED, NO_PROVISIONER, claims_of, default_class
@@ -28,7 +29,8 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.storage import PersistentVolumeClaim, StorageClass
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key
+from unmoor.runtime.reconciler import either
+from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key, Stage
 
 _POD = "Pod"
 _CLAIM = "PersistentVolumeClaim"
@@ -46,22 +48,30 @@ class Volumes(Actor):
         STORAGE_CLASSES.kind,
     )
 
+    def __init__(self, stage: Stage) -> None:
+        """Know of no claim yet."""
+        super().__init__(stage)
+        self._unprovided: set[Key] = set()
+
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """A claim, a pod with volumes of its own, or whatever a claim may wait for."""
         if kind == PODS.kind:
             if old is None and new is not None and any(one.ephemeral for one in new.spec.volumes):
                 self.mark((_POD, *new.key))
         elif kind == CLAIMS.kind:
+            self._unprovided.discard(either(old, new).key)
+            if new is not None and not new.spec.volume_name:
+                self._unprovided.add(new.key)
             if new is not None and not new.is_bound:
                 self.mark((_CLAIM, *new.key))
             elif new is None and old is not None:
                 self._mark_pods(old)
         elif kind == VOLUMES.kind:
             if old is None and new is not None:
-                self._mark_claims(naming=True)
+                self._mark_claims(one.key for one in self.store.claims_of(new.name))
                 self.mark((_VOLUME, *new.key))
         elif (new is None) if kind == NODES.kind else (new is not None):
-            self._mark_claims(naming=False)
+            self._mark_claims(self._unprovided)
 
     def _mark_pods(self, claim: PersistentVolumeClaim) -> None:
         """A claim is gone: a pod with a volume of its own may have waited for its name."""
@@ -72,11 +82,9 @@ class Volumes(Actor):
             if is_near and claim.name in claims_of(pod):
                 self.mark((_POD, *key))
 
-    def _mark_claims(self, *, naming: bool) -> None:
-        """Look again at claims that are not bound, and name a volume or do not."""
-        for key, claim in sorted(self.store.all(CLAIMS).items()):
-            if not claim.is_bound and bool(claim.spec.volume_name) is naming:
-                self.mark((_CLAIM, *key))
+    def _mark_claims(self, keys: Iterable[Key]) -> None:
+        for key in sorted(keys):
+            self.mark((_CLAIM, *key))
 
     async def play(self, key: Key, moment: Moment) -> float | None:
         """Bring one claim or volume forward, or make the claims of one pod."""

@@ -1,0 +1,36 @@
+"""The options of kube-controller-manager that govern a non-graceful shutdown, and its taint.
+
+Must not: read a command line.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.node import Node
+
+OUT_OF_SERVICE_GATE = "NodeOutOfServiceVolumeDetach"
+
+
+class ControllerManagerOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Names and defaults are those of Kubernetes, where the three durations are constants."""
+
+    terminated_pod_gc_threshold: int = 12_500
+    """How many terminated pods are kept; 0 or less keeps all."""
+    disable_force_detach_on_timeout: bool = False
+    node_out_of_service_volume_detach: bool = True
+    """The feature gate. Off, the taint is like any other."""
+    max_wait_for_unmount_s: float = 360.0
+    pod_gc_period_s: float = 20.0
+    quarantine_s: float = 40.0
+    """How long a node must be missing before its pods are orphans."""
+
+
+def is_out_of_service(node: Node | None, options: ControllerManagerOptions) -> bool:
+    """True if the gate is on and the node has the taint, with any value and effect (R25)."""
+    return (
+        node is not None
+        and options.node_out_of_service_volume_detach
+        and any(one.key == names.OUT_OF_SERVICE for one in node.spec.taints)
+    )

@@ -1,0 +1,87 @@
+"""Which pods does the pod garbage collector delete by force, and what does it write first?
+
+Must not: read tolerations. They matter only to what starts a deletion (R25).
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Collection
+from datetime import datetime
+from enum import StrEnum
+
+from unmoor.model.base import JSON
+from unmoor.model.moment import rfc3339
+from unmoor.model.node import Node
+from unmoor.model.pod import Pod
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions, is_out_of_service
+
+DELETIONS_METRIC = "pod_gc_collector_force_delete_pods_total"
+ERRORS_METRIC = "pod_gc_collector_force_delete_pod_errors_total"
+
+
+class GCReason(StrEnum):
+    """The four passes, in their order; the values are those of the metrics' ``reason`` label."""
+
+    TERMINATED = "terminated"
+    OUT_OF_SERVICE = "out-of-service"
+    ORPHANED = "orphaned"
+    UNSCHEDULED = "unscheduled"
+
+
+def is_blocked_on_finalizers(pod: Pod) -> bool:
+    """True if only finalizers keep the pod, so that deleting it again would change nothing."""
+    meta = pod.metadata
+    is_forced = pod.is_deleting and meta.deletion_grace_period_seconds == 0
+    return is_forced and pod.is_terminal and bool(meta.finalizers)
+
+
+def over_threshold(pods: Collection[Pod], threshold: int) -> list[Pod]:
+    """Return the terminated pods to delete: evicted ones first, then by age, then by name.
+
+    Those blocked on finalizers count towards ``threshold`` but are never returned.
+    """
+    if threshold <= 0:
+        return []
+    terminated = [pod for pod in pods if pod.is_terminal]
+    candidates = [pod for pod in terminated if not is_blocked_on_finalizers(pod)]
+    return heapq.nsmallest(max(len(terminated) - threshold, 0), candidates, key=_order)
+
+
+def _order(pod: Pod) -> tuple[bool, float, str, str]:
+    is_evicted = pod.status.phase == "Failed" and pod.status.reason == "Evicted"
+    created = pod.metadata.creation_timestamp
+    return (not is_evicted, created.timestamp() if created else 0.0, pod.name, pod.namespace)
+
+
+def reason_for(pod: Pod, node: Node | None, options: ControllerManagerOptions) -> GCReason | None:
+    """Return which of the other three passes takes the pod; ``node`` is its node in the cache.
+
+    ``ORPHANED`` holds only once the quarantine is over and a live read finds no node either.
+    """
+    if is_blocked_on_finalizers(pod):
+        return None
+    if not pod.node_name:
+        return GCReason.UNSCHEDULED if pod.is_deleting else None
+    if node is None:
+        return GCReason.ORPHANED
+    if pod.is_deleting and not node.is_ready and is_out_of_service(node, options):
+        return GCReason.OUT_OF_SERVICE
+    return None
+
+
+def status_patch(pod: Pod, reason: GCReason, now: datetime) -> JSON | None:
+    """Return the strategic merge patch that must succeed before the deletion; None for none."""
+    if pod.is_terminal:
+        return None
+    status: JSON = {"phase": "Failed"}
+    if reason is GCReason.ORPHANED:
+        message = "PodGC: node no longer exists"
+        status["conditions"] = [disruption_target("DeletionByPodGC", message, now)]
+    return {"status": status}
+
+
+def disruption_target(reason: str, message: str, now: datetime) -> JSON:
+    """Return the pod condition that says who deletes a pod."""
+    why = {"reason": reason, "message": message, "lastTransitionTime": rfc3339(now)}
+    return {"type": "DisruptionTarget", "status": "True", **why}
