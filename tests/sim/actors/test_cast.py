@@ -72,13 +72,13 @@ async def test_the_cast_copes_with_faults(seed: int) -> None:
 
     cluster = Cluster(seed, wrap)
     async with cluster.playing(*cast(cluster)):
-        await populate(cluster, 3)
-        await cluster.until(lambda: is_complete(cluster, 3), within_s=1800)
+        await populate(cluster, 5)
+        await cluster.until(lambda: is_complete(cluster, 5), within_s=1800)
         await cluster.wait(1800)
         rough[0].calm()
         await cluster.wait(120)
 
-        assert is_complete(cluster, 3)
+        assert is_complete(cluster, 5)
         assert set(rough[0].counts) == {
             name for name, value in msgspec.structs.asdict(ROUGH).items() if value == (1, 20)
         }
