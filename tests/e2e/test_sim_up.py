@@ -165,3 +165,29 @@ def test_what_kubectl_dumps_can_be_loaded(tmp_path: Path) -> None:
 
 def places_of(cluster: Up) -> list[dict[str, Any]]:
     return cluster.get("pods", "--namespace=shop")
+
+
+def test_kubectl_shows_the_pods_of_a_rebooted_node_as_terminated(tmp_path: Path) -> None:
+    with up(tmp_path / "one") as cluster:
+        cluster.kubectl("create", "deployment", "web", "--image=web")
+        cluster.kubectl("rollout", "status", "deployment/web")
+        (pod,) = cluster.get("pods")
+        name, node = f"pod/{pod['metadata']['name']}", f"node/{pod['spec']['nodeName']}"
+        config = "{shutdownGracePeriod: 30s, shutdownGracePeriodCriticalPods: 10s}"
+        reboot = (f"sim.unmoor.dev/kubelet-config={config}", "sim.unmoor.dev/shutdown=reboot")
+
+        cluster.kubectl("annotate", node, *reboot)
+        cluster.kubectl("wait", name, "--for=jsonpath={.status.phase}=Failed")
+
+        assert cluster.kubectl("get", name, "--no-headers").split()[1:3] == ["0/1", "Terminated"]
+        assert (
+            "Status: Failed Reason: Terminated "
+            "Message: Pod was terminated in response to imminent node shutdown."
+        ) in " ".join(cluster.kubectl("describe", name).split())
+        assert "Shutdown manager detected shutdown event" in cluster.kubectl("describe", node)
+        cluster.kubectl("rollout", "status", "deployment/web")
+        cluster.kubectl("wait", node, "--for=condition=Ready")
+        assert sorted(one["status"]["phase"] for one in cluster.get("pods")) == [
+            "Failed",
+            "Running",
+        ]

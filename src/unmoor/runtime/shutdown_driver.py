@@ -28,7 +28,7 @@ class ShutdownDriver:
         self._ports = ports
         self._first = graceful.start(config)
         self.state = self._first.state
-        self._tasks: dict[asyncio.Task[None], bool] = {}
+        self._awaited: dict[asyncio.Task[None], bool] = {}
         """What is under way, and whether it ends with the bus connection."""
         self._timer: asyncio.TimerHandle | None = None
         self._saving = asyncio.Lock()
@@ -46,8 +46,8 @@ class ShutdownDriver:
         finally:
             self._ended.set()
             self._wake_at(None)
-            for task in self._tasks:
-                task.cancel()
+            for task in list(self._awaited):
+                self._abandon(task)
             if self.state.link.lock is not None:
                 self._do(protocol.Release(self.state.link.lock))
             if self.state.config.is_active:
@@ -65,8 +65,6 @@ class ShutdownDriver:
 
     def _take(self, event: Input) -> None:
         if self._ended.is_set():
-            for release in protocol.discard(event):
-                self._do(release)
             return
         try:
             self._apply(graceful.advance(self.state, event, self._ports.clock.now()))
@@ -94,8 +92,8 @@ class ShutdownDriver:
 
     def _spawn(self, work: Coroutine[None, None, None], *, is_on_bus: bool) -> None:
         task = asyncio.create_task(work, name="shutdown call")
-        self._tasks[task] = is_on_bus
-        task.add_done_callback(self._tasks.pop)
+        self._awaited[task] = is_on_bus
+        task.add_done_callback(lambda done: self._awaited.pop(done, None))
 
     def _do(self, effect: Immediate) -> None:
         ports = self._ports
@@ -104,8 +102,8 @@ class ShutdownDriver:
                 case protocol.Release(lock):
                     ports.logind.release(lock)
                 case protocol.Disconnect():
-                    for task in filter(self._tasks.get, self._tasks):
-                        task.cancel()
+                    for task in [one for one, is_on_bus in self._awaited.items() if is_on_bus]:
+                        self._abandon(task)
                     ports.logind.disconnect()
                 case protocol.SetGauges(record):
                     ports.telemetry.set_gauges(_unix_s(record.start_time), _unix_s(record.end_time))
@@ -118,17 +116,34 @@ class ShutdownDriver:
                 self._do(protocol.Log("error", "An effect failed", f"{effect}: {error!r}"))
 
     async def _attempt(self, call: Call) -> None:
-        limit_s = protocol.limit_s(call)
-        limit = asyncio.timeout(limit_s)
+        task, limit_s = asyncio.current_task(), protocol.limit_s(call)
+        assert task is not None
+
+        def expire() -> None:
+            # Not asyncio.timeout: that would wait for a port that ignores its cancellation.
+            if task in self._awaited:
+                self._abandon(task)
+                self._take(protocol.Failed(call, f"no answer in {limit_s:g} s", is_timeout=True))
+
+        timer = asyncio.get_running_loop().call_later(limit_s, expire)
         try:
-            async with limit:
-                result = await self._call(call)
+            self._report(protocol.Done(call, await self._call(call)))
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - any is an outcome
-            if not _is_abandoned():
-                why = f"no answer within {limit_s:g} s" if limit.expired() else str(error)
-                self._take(protocol.Failed(call, why or repr(error), limit.expired()))
+            self._report(protocol.Failed(call, str(error) or repr(error)))
+        finally:
+            timer.cancel()
+
+    def _report(self, event: Input) -> None:
+        """Take what the current task has found, unless it has been abandoned."""
+        if asyncio.current_task() in self._awaited and not self._ended.is_set():
+            self._take(event)
         else:
-            self._take(protocol.Done(call, result))
+            for release in protocol.discard(event):
+                self._do(release)
+
+    def _abandon(self, task: asyncio.Task[None]) -> None:
+        del self._awaited[task]
+        task.cancel()
 
     def _call(self, call: Call) -> Awaitable[Result]:
         ports = self._ports
@@ -170,20 +185,15 @@ class ShutdownDriver:
             await self._ports.store.save(record)
 
     async def _subscribe(self) -> None:
-        self._spawn(self._listen(await self._ports.logind.subscribe()), is_on_bus=True)
+        signals = await self._ports.logind.subscribe()
+        if asyncio.current_task() in self._awaited:
+            self._spawn(self._listen(signals), is_on_bus=True)
 
     async def _listen(self, signals: AsyncIterator[object]) -> None:
         with suppress(Exception, asyncio.CancelledError):  # however it ends, the bus is lost
             async for value in signals:
-                self._take(protocol.Signal(value))
-        if not _is_abandoned():
-            self._take(protocol.BusLost())
-
-
-def _is_abandoned() -> bool:
-    """True in a task that the driver has cancelled; a port may also raise CancelledError itself."""
-    task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0
+                self._report(protocol.Signal(value))
+        self._report(protocol.BusLost())
 
 
 def _unix_s(time: datetime | None) -> int:

@@ -9,7 +9,7 @@ Must not: know Kubernetes. Block locks, sleep and sessions are not simulated.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from itertools import count
 
 from unmoor.runtime.shutdown_ports import LogindError
@@ -34,6 +34,7 @@ class SimulatedLogind:
         self.is_preparing = False
         self.going_down = asyncio.Event()
         """Set when the delay is over."""
+        self.on_going_down: Callable[[], None] = lambda: None
         self.connections: dict[LogindClient, list[asyncio.Queue[object]]] = {}
         self.bus_back_at = 0.0
         self._limit: asyncio.TimerHandle | None = None
@@ -43,7 +44,7 @@ class SimulatedLogind:
         if not self.is_preparing:
             self.is_preparing = True
             self.emit(True)
-            self._limit = asyncio.get_running_loop().call_later(self.limit_s, self.going_down.set)
+            self._limit = asyncio.get_running_loop().call_later(self.limit_s, self._go_down)
             self._go_down_if_unlocked()
 
     def cancel(self) -> None:
@@ -84,9 +85,20 @@ class SimulatedLogind:
         if self.drop_in_s is not None and not self.is_limit_fixed:
             self.limit_s = self.drop_in_s
 
+    def rebooted(self) -> SimulatedLogind:
+        """The logind of the next boot: the same configuration, and nothing else."""
+        following = SimulatedLogind(self.limit_s)
+        following.drop_in_s, following.is_limit_fixed = self.drop_in_s, self.is_limit_fixed
+        following.read_configuration()
+        return following
+
     def _go_down_if_unlocked(self) -> None:
         if self.is_preparing and not self.locks:
-            self.going_down.set()
+            self._go_down()
+
+    def _go_down(self) -> None:
+        self.going_down.set()
+        self.on_going_down()
 
 
 class LogindClient:

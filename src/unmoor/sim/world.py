@@ -30,6 +30,7 @@ from unmoor.sim.actors.actor import Actor, Stage
 from unmoor.sim.actors.attacher import AttacherDelays
 from unmoor.sim.actors.cast import everybody
 from unmoor.sim.actors.garbage import GarbageCollector
+from unmoor.sim.actors.hosts import Host
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
 from unmoor.sim.actors.machines import MachineDelays, Machines
 from unmoor.sim.apiserver import EASY, Manners, Server
@@ -85,6 +86,10 @@ class World:
     def cast(self) -> Sequence[Actor]:
         """Everybody but unmoor and the garbage collector, in the order of their entrance."""
         return everybody(self.machines, self.kubelets, self.server.resources, self._delays.attacher)
+
+    def host(self, node_name: str) -> Host:
+        """The operating system of a node: to configure graceful shutdown, reboot, and so on."""
+        return self.kubelets.hosts[node_name]
 
     async def last(self) -> None:
         """Return never; raise when one of the cast crashes."""

@@ -42,22 +42,27 @@ MANY = 300
 """So many objects take more than a second to load."""
 HINT_CHARS_MIN = 3
 """A shorter word is near to everything."""
+EXAMPLES = (
+    "unmoor sim up",
+    "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
+    "unmoor sim up --load ./manifests --faults api,node-dies",
+    (
+        "kubectl get nodes,pods,rs,deploy,ds,sts,jobs,pdb,machines,provisioners -A -o json"
+        " | unmoor sim up --load -"
+    ),
+    "unmoor sim up --no-controller",
+    "unmoor run --cloud simulated --kubeconfig unmoor-sim.kubeconfig",
+    (
+        "kubectl annotate node NAME sim.unmoor.dev/shutdown=reboot"
+        " sim.unmoor.dev/kubelet-config='shutdownGracePeriod: 30s'"
+    ),
+)
 
 
 @click.command(
     cls=Command,
     short_help="A simulated cluster for kubectl, with unmoor in it.",
-    examples=(
-        "unmoor sim up",
-        "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
-        "unmoor sim up --load ./manifests --faults api,node-dies",
-        (
-            "kubectl get nodes,pods,rs,deploy,ds,sts,jobs,pdb,machines,provisioners -A -o json"
-            " | unmoor sim up --load -"
-        ),
-        "unmoor sim up --no-controller",
-        "unmoor run --cloud simulated --kubeconfig unmoor-sim.kubeconfig",
-    ),
+    examples=EXAMPLES,
 )
 @click.option(
     "--port",

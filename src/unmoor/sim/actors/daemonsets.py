@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 import msgspec
+from msgspec.structs import replace
 
 from unmoor.engine import judge
 from unmoor.engine.selection import content_of
@@ -20,6 +21,7 @@ from unmoor.model.kinds import DAEMON_SETS, NODES, PODS, REVISIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
+from unmoor.model.taint import NO_EXECUTE
 from unmoor.model.workload import DAEMON_TOLERATIONS, DaemonSet
 from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import Key, Stage
@@ -75,7 +77,9 @@ class DaemonSets(OwnerActor):
         for node in self.store.sorted(NODES):
             is_wanted = self._is_wanted(probe, content, node)
             desired += is_wanted
-            await self._keep(owner, node, there.get(node.name, []), template if is_wanted else None)
+            pods = there.get(node.name, [])
+            stays = is_wanted or (bool(pods) and _may_stay(probe, node))
+            await self._keep(owner, node, pods, template if stays else None)
         await self._renew(owner, spec, desired, marks)
         await self._report(owner, desired, marks)
         return None
@@ -130,6 +134,14 @@ class DaemonSets(OwnerActor):
         if self._said.get(owner.uid) != status:
             await self.say(owner, status)
             self._said[owner.uid] = status
+
+
+def _may_stay(probe: Pod, node: Node) -> bool:
+    """A NoSchedule taint, as on a node that shuts down, keeps new pods out and removes none."""
+    taints = tuple(one for one in node.spec.taints if one.effect == NO_EXECUTE)
+    return not judge.placement_refusals(
+        probe, replace(node, spec=replace(node.spec, taints=taints))
+    )
 
 
 def _looks_different(old: Node, new: Node) -> bool:

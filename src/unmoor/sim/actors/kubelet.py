@@ -8,6 +8,7 @@ kubelet, a node that is deleted while its machine runs does not come back by its
 
 Annotations of a pod: ``sim.unmoor.dev/stop-seconds`` (how long its containers take to stop),
 ``run-seconds`` (they end by themselves), ``exit-code`` (how), ``ready`` ("false": never ready).
+Graceful shutdowns, and the annotations of a node that ask for them, are in ``hosts``.
 
 Must not: bind pods, evict, or set any taint after the registration.
 """
@@ -30,6 +31,7 @@ from unmoor.model.pod import Pod
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.sim.actors import hollow, pod_volumes
 from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key, Seconds, Stage
+from unmoor.sim.actors.hosts import Hosts
 from unmoor.sim.actors.mounts import Mounts
 
 HOLLOW = f"{names.SIM_GROUP}/hollow"
@@ -72,6 +74,7 @@ class HollowKubelets(Actor):
         self.types = types
         self.delays = delays
         self.mounts = Mounts(stage, self.mark, delays.unmount_s)
+        self.hosts = Hosts(self, delays.boot_s)
         self._registered: set[str] = set()
         self._restarts: dict[str, int] = {}
         self._leased: set[str] = set()
@@ -86,6 +89,11 @@ class HollowKubelets(Actor):
         silent_until = self._silent_until.get(node_name)
         if silent_until is not None and self.stage.clock.now().mono < silent_until:
             return False
+        host = self.hosts.get(node_name)
+        return (host is None or host.is_up) and self.has_machine(node_name)
+
+    def has_machine(self, node_name: str) -> bool:
+        """True for a simulated node whose machine has power."""
         instance = self.store.get(INSTANCES, node_name)
         if instance is not None:
             return instance.status.phase == "Running"
@@ -96,6 +104,12 @@ class HollowKubelets(Actor):
         """Silence one kubelet for a while; its containers go on."""
         self._silent_until[node_name] = self.stage.clock.now().mono + for_s
         self.mark(("node", node_name))
+
+    async def run(self) -> None:
+        """Play until cancelled; the shutdown managers end with it."""
+        self.hosts.tasks = asyncio.TaskGroup()
+        async with self.hosts.tasks:
+            await super().run()
 
     def enter(self) -> None:
         """Renew leases from now on."""
@@ -115,15 +129,19 @@ class HollowKubelets(Actor):
                     self.mark(("pod", *pod.key))
         elif kind == NODES.kind and old is not None:
             self._leased.discard(old.name)
+            self.hosts.forget(old.name)
             self.mounts.forget(old.name)
         elif old is not None:
             self._registered.discard(old.name)
+            self.hosts.forget(old.name)
 
     def _look_at_pod(self, old: Pod | None, new: Pod | None) -> None:
         if new is None:
             if old is not None:
                 self._bound_at.pop(old.uid, None)
                 self._stop_at.pop(old.uid, None)
+                if host := self.hosts.get(old.node_name):
+                    host.pods.forget(old)
         elif new.node_name:
             self.mark(("pod", *new.key))
 
@@ -133,7 +151,8 @@ class HollowKubelets(Actor):
             case ("leases",):
                 return await self._renew(moment)
             case ("node", name):
-                return await self._play_node(name, moment)
+                host_at = await self.hosts.play(name, moment)
+                return earliest(host_at, await self._play_node(name, moment))
             case ("volumes", name):
                 return await self.mounts.play(name, moment) if self.plays(name) else None
             case (_, namespace, name):
@@ -233,6 +252,8 @@ class HollowKubelets(Actor):
             self._mark_lease(node)
             return None
         if not ready.is_true:
+            if (host := self.hosts.get(node.name)) and host.holds_ready:
+                return None
             is_starting = ready.status == "False" and ready.message == hollow.STARTING
             if ready.status == "False" and not is_starting:
                 return None  # somebody else's word, as a shutdown has it: not ours to take back
@@ -274,6 +295,8 @@ class HollowKubelets(Actor):
         pod = self.store.get(PODS, name, namespace)
         if pod is None or not pod.node_name or not self.plays(pod.node_name):
             return None
+        if (host := self.hosts.get(pod.node_name)) and host.handles(pod):
+            return await host.pods.play(pod, moment)
         if pod.is_deleting:
             return await self._stop(pod, moment)
         if pod.is_terminal:
@@ -308,9 +331,8 @@ class HollowKubelets(Actor):
             await self.stage.patch(pod, body, how="strategic", subresource="status")
         return None
 
-    async def _stop(self, pod: Pod, moment: Moment) -> float | None:
-        """Containers take their time, but not longer than the grace that is left."""
-        killed_at = moment.at(pod.gone_by or moment.wall)
+    def stops_at(self, pod: Pod, moment: Moment) -> float:
+        """When the pod's containers exit after their first SIGTERM, which is now at the latest."""
         stop_at = self._stop_at.get(pod.uid)
         if stop_at is None:
             asked = _seconds(pod, STOP_SECONDS)
@@ -318,8 +340,14 @@ class HollowKubelets(Actor):
             takes_s = drawn if asked is None else asked
             stop_at = moment.after(takes_s if pod.status.phase == "Running" else 0.0)
             self._stop_at[pod.uid] = stop_at
+        return stop_at
+
+    async def _stop(self, pod: Pod, moment: Moment) -> float | None:
+        """Containers take their time, but not longer than the grace that is left."""
+        killed_at = moment.at(pod.gone_by or moment.wall)
+        stop_at = self.stops_at(pod, moment)
         due = min(stop_at, killed_at)
-        if moment.mono < due:
+        if moment.mono < due and not pod.is_terminal:
             return due
         if not pod.is_terminal:
             is_killed = killed_at < stop_at

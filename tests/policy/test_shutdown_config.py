@@ -1,0 +1,151 @@
+"""The configuration of a graceful shutdown: validation and the effective table."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from tests.runtime.shutdown_rig import periods
+from unmoor.model import duration
+from unmoor.policy.shutdown.config import Bucket, Config, Parsed, parse
+
+T, C = "shutdownGracePeriod", "shutdownGracePeriodCriticalPods"
+LIST, SECONDS = "shutdownGracePeriodByPodPriority", "shutdownGracePeriodSeconds"
+GATE, PRIORITY_GATE = "GracefulNodeShutdown", "GracefulNodeShutdownBasedOnPodPriority"
+OFF, PRIORITY_OFF = {"featureGates": {GATE: False}}, {"featureGates": {PRIORITY_GATE: False}}
+SHORT = "must be either zero or otherwise >= 1 sec"
+NEEDS_GATE = f"specifying {T} or {C} requires feature gate {GATE}"
+NEEDS_PRIORITY_GATE = f"Specifying {LIST} requires feature gate {PRIORITY_GATE}"
+NOT_BOTH = f"Cannot specify both {LIST} and {T} at the same time"
+
+
+def listed(*rows: tuple[object, object]) -> dict[str, object]:
+    return {LIST: [{"priority": priority, SECONDS: seconds} for priority, seconds in rows]}
+
+
+@pytest.mark.parametrize(
+    ("document", "errors"),
+    [
+        ({T: "1s", C: "2s"}, [f"{C} {{2s}} must be <= {T} {{1s}}"]),  # CFG-1
+        ({T: "1ms"}, [f"{T} {{1ms}} {SHORT}"]),  # CFG-2
+        ({T: "1ms", C: "1h"}, [f"{C} {{1h0m0s}} must be <= {T} {{1ms}}", f"{T} {{1ms}} {SHORT}"]),
+        ({T: "30s", C: "1ms"}, [f"{C} {{1ms}} {SHORT}"]),  # CFG-3
+        ({T: "1s", **OFF}, [NEEDS_GATE]),  # CFG-4
+        ({C: "1s", **OFF}, [NEEDS_GATE]),  # CFG-5
+        ({T: "30s", **listed((0, 0))}, [NOT_BOTH]),  # CFG-6
+        (listed((0, 0)) | PRIORITY_OFF, [NEEDS_PRIORITY_GATE]),  # CFG-7
+        ({T: "0s", C: "0s"}, []),  # CFG-8
+        ({T: "10s", C: "10s"}, []),  # CFG-8
+        ({C: "5s"}, [f"{C} {{5s}} must be <= {T} {{0s}}"]),  # CFG-8
+        ({T: "-1s"}, [f"{C} {{0s}} must be <= {T} {{-1s}}", f"{T} {{-1s}} {SHORT}"]),  # CFG-9
+        (listed((100, 5), (10, 7)), []),  # CFG-9
+        ([1], ["KubeletConfiguration [1] must be a mapping"]),
+        ({T: 30, C: "10s"}, [f"{T} 30 must be a duration with a unit, as in 30s"]),
+        (
+            {"featureGates": {GATE: "no"}, **listed((2**31, True))},
+            [
+                f"{LIST}[0].priority 2147483648 must be a 32-bit integer",
+                f"{LIST}[0].{SECONDS} True must be a 64-bit integer",
+                f"featureGates.{GATE} 'no' must be true or false",
+            ],
+        ),
+    ],
+)
+def test_every_error_is_reported(document: object, errors: list[str]) -> None:
+    assert list(parse(document).errors) == [f"invalid configuration: {one}" for one in errors]
+
+
+@pytest.mark.parametrize(
+    ("document", "is_active"),
+    [
+        ({T: "0s"}, False),  # EN-1
+        ({T: "100s", **OFF}, False),  # EN-2
+        ({T: "100s"}, True),  # EN-3
+        ({T: "100s", **PRIORITY_OFF}, True),
+        (listed((0, 60)), True),
+        (listed((0, 60)) | PRIORITY_OFF, False),
+    ],
+)
+def test_it_takes_a_gate_and_a_period(document: object, *, is_active: bool) -> None:
+    assert parse(document).config.is_active is is_active
+
+
+def test_cfg_10_a_list_without_the_main_gate_is_valid_and_does_nothing() -> None:
+    parsed = parse(listed((0, 60)) | OFF)
+
+    assert (parsed.errors, parsed.config.is_active) == ((), False)
+
+
+def test_by_default_both_gates_are_on_and_nothing_is_active() -> None:
+    default = Config(period_s=0, critical_period_s=0, gate=True, priority_gate=True)
+
+    assert parse({"kind": "KubeletConfiguration"}) == parse(None) == Parsed(default)
+    assert not default.is_active
+
+
+@pytest.mark.parametrize(
+    ("document", "warning"),
+    [
+        ({T: "10s", C: "10s"}, "regular pods get 0 s"),  # R23
+        ({T: "10s"}, "critical pods get 0 s"),
+        (listed((0, 60)) | OFF, "has no effect"),
+        (listed((7, -3)), "is -3: pods of priority 7 get 0 s"),
+        (listed((7, 1), (7, 2)), "has priority 7 2 times"),
+    ],
+)
+def test_what_is_valid_but_unlikely_is_a_warning(document: object, warning: str) -> None:
+    (found,) = parse(document).warnings
+
+    assert warning in found
+
+
+IGNORED_LIST = replace(periods(30, 10), by_priority=(Bucket(5, 5),), priority_gate=False)
+
+
+@pytest.mark.parametrize(
+    ("config", "seconds"),
+    [
+        (periods(300, 120), [180, 120]),  # MIG-1
+        (periods(100, 0), [100, 0]),  # MIG-2
+        (periods(0, 0), []),  # MIG-3
+        (periods(1, 100), []),  # MIG-4
+        (periods(30.9, 10.5), [20, 10]),  # MIG-5
+        (periods(10, 10), [0, 10]),  # MIG-6
+        (IGNORED_LIST, [20, 10]),  # MIG-7
+        (periods(2.3, 1.3), [1, 1]),
+    ],
+)
+def test_two_periods_become_two_buckets(config: Config, seconds: list[int]) -> None:
+    assert config.buckets == tuple(map(Bucket, (0, 2_000_000_000), seconds))
+    assert config.requested_s == sum(seconds)
+
+
+@pytest.mark.parametrize("text", ["0s", "1ns", "1.5\u00b5s", "-1ms", "30.9s", "1m0s", "1h0m0s"])
+def test_durations_are_printed_as_in_go(text: str) -> None:
+    assert duration.format_go(duration.parse(text)) == text
+
+
+SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text("019.-hms", max_size=5)
+JUNK = SCALARS | st.lists(SCALARS, max_size=2) | st.dictionaries(SCALARS, SCALARS, max_size=2)
+
+
+def documents(other: st.SearchStrategy[object]) -> st.SearchStrategy[object]:
+    period = st.integers(-500, 90_000).map("{}ms".format) | other
+    row = st.dictionaries(st.sampled_from(["priority", SECONDS]), st.integers(-3, 9) | other)
+    gates = st.dictionaries(st.sampled_from([GATE, PRIORITY_GATE]), st.booleans() | other)
+    rows = st.lists(row | other, max_size=4)
+    fields = {T: period, C: period, LIST: rows | other, "featureGates": gates | other}
+    return st.fixed_dictionaries({}, optional=fields)
+
+
+@settings(max_examples=max(200, settings().max_examples))
+@given(documents(st.nothing()) | documents(JUNK))
+def test_any_document_gives_a_usable_table_or_the_feature_is_off(document: object) -> None:
+    parsed = parse(document)
+    buckets = parsed.config.buckets
+
+    assert not (parsed.errors and buckets)
+    assert all(one.period_s >= 0 for one in buckets)
+    assert list(buckets) == sorted(buckets, key=lambda one: one.priority)

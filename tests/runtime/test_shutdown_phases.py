@@ -1,0 +1,252 @@
+"""One shutdown from the signal to the release of the lock, in virtual time."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.runtime.shutdown_rig import BOTH, Rig, periods, pod, table
+from tests.sim.actors.cluster import in_virtual_time
+from unmoor.lifecycle.shutdown.protocol import Record
+from unmoor.model.pod import Pod
+from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Config
+from unmoor.sim.virtual import EPOCH
+
+UNMOUNT = "Failed while waiting for all the volumes belonging to Pods in this group to unmount"
+FOUR = (*BOTH, pod("a", 0, 2), pod("b", CRITICAL_PRIORITY, 2))
+ANY_PHASE = tuple(pod(phase, phase=phase) for phase in ("Running", "Failed", "Succeeded"))
+
+
+@pytest.mark.parametrize(
+    ("config", "pods", "graces"),
+    [
+        (periods(30, 10), ANY_PHASE, [20, 20, 20]),
+        (periods(30, 10), BOTH, [20, 10]),  # MGR-2
+        (periods(30, 10), FOUR, [20, 2, 10, 2]),  # MGR-3
+        (periods(30, 10), (*FOUR, pod("c", 0, 1000)), [20, 2, 20, 10, 2]),  # MGR-4
+        (periods(30, 0), BOTH, [30, 0]),  # MGR-5
+        (periods(5, 5), BOTH, [0, 5]),  # MGR-9
+        (periods(30, 10), (pod("a", 0, 20), pod("b", 0, 0)), [20, 0]),  # MGR-15
+    ],
+)
+@in_virtual_time
+async def test_each_pod_is_killed_once(config: Config, pods: list[Pod], graces: list[int]) -> None:
+    async with Rig(config, pods, config.period_s).running() as rig:
+        await rig.wait(1)
+        assert (rig.admits(), len(rig.logind.locks)) == (True, 1)
+        await rig.signal(60)
+
+        assert [grace_s for _, _, grace_s in rig.kills] == graces
+        assert (rig.admits(), len(rig.logind.locks), rig.logind.drop_in_s) == (False, 0, None)
+
+
+@in_virtual_time
+async def test_30_and_10_seconds_give_regular_pods_20_and_critical_pods_10() -> None:
+    rig = Rig(periods(30, 10), limit_s=30)
+    rig.node.stop_s = {"web": 99, "dns": 99}
+    await rig.shut_down()
+
+    assert (rig.kills, rig.times("release")) == ([(0, "web", 20), (20, "dns", 10)], [30])
+
+
+@in_virtual_time
+async def test_shd_1_a_kill_that_overruns_does_not_hold_the_next_bucket() -> None:
+    rig = Rig(table({1: 10, 2: 20}), [pod("a", 1), pod("b", 2)])
+    rig.node.stop_s = {"a": 60, "b": 60}
+    await rig.shut_down()
+
+    assert rig.kills == [(0, "a", 10), (10, "b", 20)]
+    assert rig.logged("Shutdown manager pod killing time out") == ["shop/a", "shop/b"]
+    assert [one.reason for one in rig.node.notices if one.pod] == ["ExceededGracePeriod"] * 2
+    assert rig.times("publish") == [0, 15, 40]
+
+
+@pytest.mark.parametrize(("fault", "released_at"), [("hang", 2), ("error", 1)])
+@in_virtual_time
+async def test_shd_2_the_volume_wait_adds_no_time(fault: str, released_at: int) -> None:
+    rig = Rig(table({1: 2}))
+    rig.faults["mounted"] = fault
+    await rig.shut_down()
+
+    assert rig.times("release") == [released_at]
+    assert rig.logged(UNMOUNT)
+
+
+@in_virtual_time
+async def test_shd_3_empty_buckets_are_skipped() -> None:
+    rig = await Rig(table({0: 3600, 5: 10, 9: 3600}), [pod("a", 5)], 8000).shut_down()
+
+    assert (rig.kills, rig.times("release")) == ([(0, "a", 10)], [1])
+
+
+@in_virtual_time
+async def test_shd_4_a_bucket_is_killed_at_once_and_waited_for_with_its_volumes() -> None:
+    rig = Rig(pods=FOUR)
+    rig.node.stop_s, rig.node.unmount_at = {"web": 7}, {"a": 7.5}
+    await rig.shut_down()
+
+    assert [at for at, _, _ in rig.kills] == [0, 0, 7.6, 7.6]
+    assert rig.times("mounted") == [7, 7.3, 7.6, 8.6]
+
+
+@in_virtual_time
+async def test_shd_5_a_failed_kill_affects_no_other() -> None:
+    rig = Rig(pods=FOUR)
+    rig.faults["kill", 1], rig.node.unmount_at = "error", {"web": 1.2}
+    await rig.shut_down()
+
+    assert list(rig.node.pods) == ["web"]
+    assert [at for at, _, _ in rig.kills] == [0, 0, 1.3, 1.3]
+
+
+@in_virtual_time
+async def test_shd_6_the_order_of_effects() -> None:
+    rig = await Rig().shut_down()
+
+    wanted = [
+        "publish",
+        "announce",
+        "active_pods",
+        "save",
+        "kill",
+        "kill",
+        "flush",
+        "save",
+        "release",
+    ]
+    assert rig.order(*wanted) == wanted
+
+
+@pytest.mark.parametrize(("write_s", "killed_at"), [(0.01, 0.01), (3, 0.04)])
+@in_virtual_time
+async def test_the_first_kill_waits_briefly_for_the_condition(
+    write_s: float, killed_at: float
+) -> None:
+    rig = Rig()
+    rig.node.write_s = write_s
+    await rig.shut_down()
+
+    assert rig.kills[0] == (killed_at, "web", 20)
+
+
+@in_virtual_time
+async def test_shd_7_a_cancel_stops_the_phases_not_yet_begun() -> None:
+    """R22: at once, not after the last phase."""
+    async with Rig().running() as rig:
+        rig.node.write_s = 3  # the withdrawal must not overtake the announcement
+        await rig.signal(0.5)
+        rig.logind.cancel()
+        await rig.wait(60)
+
+        assert list(rig.node.pods) == ["dns"]
+        assert (rig.admits(), rig.node.is_announced, len(rig.logind.locks)) == (True, False, 1)
+        assert [one.message for one in rig.node.notices] == [
+            "Shutdown manager detected shutdown event",
+            "Shutdown manager detected shutdown cancellation",
+        ]
+
+
+@pytest.mark.parametrize("failures", [0, 1])
+@in_virtual_time
+async def test_mgr_14_the_old_lock_is_closed_only_after_a_new_one(failures: int) -> None:
+    async with Rig().running() as rig:
+        rig.faults["inhibit", 2] = "error" if failures else ""
+        await rig.signal(0.5)
+        rig.logind.cancel()
+        await rig.wait(5)
+
+        assert rig.order("inhibit", "release") == ["inhibit"] * (2 + failures) + ["release"]
+
+
+@in_virtual_time
+async def test_shd_8_without_pods_the_lock_goes_at_once() -> None:
+    rig = await Rig(pods=[]).shut_down()
+
+    assert (rig.records.stored, rig.times("release")) == (Record(EPOCH, EPOCH), [0])
+
+
+@in_virtual_time
+async def test_shd_9_a_second_signal_after_the_end_runs_again() -> None:
+    async with Rig().running() as rig:
+        await rig.signal(0.5)
+        rig.logind.emit(True)  # R71: this one is part of the run
+        await rig.wait(9.5)
+        rig.node.pods["late"] = pod("late")
+        rig.logind.emit(True)
+        await rig.wait(10)
+
+        assert rig.kills == [(0, "web", 20), (1, "dns", 10), (10, "late", 20)]
+
+
+@in_virtual_time
+async def test_shd_10_malformed_signals_are_skipped() -> None:
+    async with Rig().running() as rig:
+        for junk in (None, "true", 1, [True]):
+            await rig.wait(1)
+            rig.logind.emit(junk)
+        await rig.wait(1)
+        await rig.signal(5)
+
+        assert (rig.times("kill"), rig.times("connect")) == ([5, 6], [0])
+
+
+@pytest.mark.parametrize(
+    ("count", "unmount_at", "errors"),
+    [
+        (1, 0, 0),  # VOL-1
+        (1, 9, 1),  # VOL-2
+        (10, 9, 10),  # VOL-3
+        (20, 9, 20),  # VOL-4
+        (10, 0, 0),  # VOL-5
+        (0, 9, 0),  # VOL-6
+        (1, 1, 0),  # VOL-7
+    ],
+)
+@in_virtual_time
+async def test_one_error_for_each_pod_still_mounted(
+    count: int, unmount_at: int, errors: int
+) -> None:
+    names = [f"p{number}" for number in range(count)]
+    rig = Rig(table({0: 1}), [pod(name) for name in names])
+    rig.node.stop_s, rig.node.unmount_at = dict.fromkeys(names, 0), dict.fromkeys(names, unmount_at)
+    await rig.shut_down()
+
+    assert [one for line in rig.logged(UNMOUNT) for one in line.split("; ")] == [
+        f"pod shop/{name}: mounted volumes=[{name}-data {name}-logs]: deadline exceeded"
+        for name in names[:errors]
+    ]
+    assert rig.times("release") == [min(count, unmount_at, 1)]
+
+
+@in_virtual_time
+async def test_volumes_are_waited_for_123_seconds_at_most() -> None:
+    rig = Rig(table({0: 600}), limit_s=600)
+    rig.node.unmount_at["web"] = 999
+    await rig.shut_down()
+
+    assert rig.times("release") == [124]
+
+
+@pytest.mark.parametrize(("limit_s", "fault", "at"), [(40, "", 6), (40, "error", 7), (5, "", 5)])
+@in_virtual_time
+async def test_reg_1_the_flush_holds_the_lock_while_time_is_left(
+    limit_s: int, fault: str, at: int
+) -> None:
+    async with Rig(periods(4, 2), limit_s=limit_s).running() as rig:
+        await rig.signal(0.5)
+        rig.node.write_s, rig.faults["flush", 1] = 4, fault
+        await rig.wait(60)
+
+        assert rig.times("release") == [at]
+
+
+@in_virtual_time
+async def test_reg_3_each_lock_is_closed_once() -> None:
+    async with Rig().running() as rig:
+        await rig.signal(5)
+        rig.logind.cancel()
+        foreign = rig.logind.lock()  # gets the number that ours had
+        await rig.wait(5)
+        await rig.signal(5)
+
+    assert rig.order("inhibit", "release") == ["inhibit", "release"] * 2
+    assert rig.logind.locks == {foreign}
