@@ -10,12 +10,12 @@ kind: ClusterRole
 metadata:
   name: unmoor
 rules:
-  # Nodes are cordoned, labelled and deleted, and their finalizer is released.
+  # Nodes are cordoned, tainted, labelled and deleted, and their finalizer is released.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch, patch, delete]
-  # Pods go through the Eviction API; delete is for drain deadlines only. A node's pods are listed
-  # once more before it goes.
+  # Pods go through the Eviction API; delete is for drain deadlines and unmoor.keptShutdownPods only.
+  # A node's pods are listed once more before it goes.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, delete]

@@ -15,8 +15,8 @@ from unmoor.cloud.ec2_capacity import (
     amounts,
 )
 from unmoor.model import node_template
+from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.kubelet import KubeletConfiguration
-from unmoor.model.settings import AWSSettings
 
 PLAIN = DataSheet(arch="amd64", vcpus=4, memory_mib=16384, network=Interfaces(4, 15))
 ARM = msgspec.structs.replace(PLAIN, arch="arm64")

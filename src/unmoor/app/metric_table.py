@@ -247,6 +247,30 @@ OURS_TABLE = (
         (),
         "Nodes with the taint of those that are to go soon, when it was last looked at.",
     ),
+    Row(
+        "out_of_service_taints_added_total",
+        Kind.COUNTER,
+        ("proof",),
+        "Out-of-service taints set, by who proved the machine off: `cloud` or `fencing`.",
+    ),
+    Row(
+        "out_of_service_taints_removed_total",
+        Kind.COUNTER,
+        ("reason",),
+        "Out-of-service taints removed: `recovered`, `powered-on` or `expired`.",
+    ),
+    Row(
+        "volumes_force_detached_total",
+        Kind.COUNTER,
+        (),
+        "Mounted volumes that Kubernetes detached from a lost node without that taint.",
+    ),
+    Row(
+        "shutdown_pods_deleted_total",
+        Kind.COUNTER,
+        (),
+        "Pods ended by a node shutdown that were cleaned up.",
+    ),
 )
 """Everything under ``unmoor_``."""
 

@@ -33,7 +33,7 @@ from unmoor.runtime.controller import Controller, OnLeadership, Options, Ports
 from unmoor.runtime.executor import ThreadExecutor
 from unmoor.runtime.garbage_rests import GarbageRests
 from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, LeaseTimes
-from unmoor.runtime.ports import Api, ApiError, Clock, Cloud
+from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, Fencing
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import OBSERVING, RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
@@ -59,6 +59,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     kubeconfig: str = ""
     context: str = ""
     cloud: Literal["none", "simulated"] = "none"
+    fencing: Fencing | None = None
     cluster_name: str = ""
     namespace: str = settings.NAMESPACE
     settings_name: str = settings.CONFIG_MAP_NAME
@@ -88,6 +89,7 @@ async def run(options: RunOptions, on_bound: Callable[[Bound], None]) -> None:
                 executor=ThreadExecutor(rests=GarbageRests()),
                 recorder=recorder,
                 cloud=_cloud(options, api, metrics, clock),
+                fencing=options.fencing,
                 jitter=Random().random,
             ),
             Options(

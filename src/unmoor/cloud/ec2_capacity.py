@@ -20,10 +20,10 @@ from math import ceil, isfinite
 import msgspec
 
 from unmoor.model import quantity, resources
+from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.kubelet import PERCENT_MOST, KubeletConfiguration, is_percentage
 from unmoor.model.node_template import DEFAULT_AMI_FAMILY
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Quantities
-from unmoor.model.settings import AWSSettings
 
 MIB = 2**20
 GIB = 2**30

@@ -9,9 +9,12 @@ Must not: detach anything.
 
 from __future__ import annotations
 
+from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.storage import PersistentVolumeClaim
+from unmoor.policy.shutdown import taint_record
+from unmoor.policy.shutdown.situation import situation_of
 
 ONE_NODE_MODES = frozenset(("ReadWriteOnce", "ReadWriteOncePod"))
 
@@ -33,6 +36,22 @@ def awaited(view: View, node: Node) -> tuple[str, ...]:
         if volume.persistent_volume_claim is not None
     }
     return tuple(name for name in attached if name and _holds(view.claims_of(name), staying))
+
+
+def stranded(view: View, node: Node, moment: Moment) -> tuple[str, ...]:
+    """Return the volumes of a dead machine that the out-of-service taint will free (R20).
+
+    Without the Node, Kubernetes sees no taint and waits six minutes. But nothing is waited for
+    where no taint will come: the automation is off or held, or nobody can prove anything (R74).
+    """
+    if not view.settings.out_of_service or not view.attachments_on(node.name):
+        return ()
+    if not taint_record.taints_of(node):
+        answer = view.instance(node.provider_id)
+        is_unprovable = answer is not None and answer.is_missing and not view.identity.has_fencing
+        if is_unprovable or taint_record.why_held(view, node, moment):
+            return ()
+    return situation_of(view, node, moment).volumes_left
 
 
 def _holds(claims: tuple[PersistentVolumeClaim, ...], staying: set[tuple[str, str]]) -> bool:

@@ -109,7 +109,7 @@ class Observe(Effect, frozen=True, kw_only=True):
     asked: Asked
     subject: str
     ref: Ref | None = None
-    """With ``Asked.OBJECT``: which object to read from the server itself."""
+    """With ``Asked.OBJECT``: which object to read from the server. With ``POWER``: the node."""
 
 
 class Publish(Effect, frozen=True, kw_only=True):

@@ -81,6 +81,8 @@ class Memory(msgspec.Struct, frozen=True):
     """Since when each pod of the node has been seen terminating (``policy.pods.Patience``)."""
     over_at: float | None = None
     """When the deadline was first seen to have passed: pods are deleted from then on (E12)."""
+    stranded_at: float | None = None
+    """Since when volumes are waited for although the machine is gone or going (R20)."""
     detaching_at: float | None = None
     """When the wait for volumes began (T05)."""
     together_at: float = 0.0

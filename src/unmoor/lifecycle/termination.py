@@ -3,8 +3,9 @@
 The finalizer holds the Node until its cloud machine has been told to go. The phase is read off the
 world at every step, so a restart loses nothing but the back-off of evictions. A machine is ended
 only when its node is drained; if it is gone already, there is nothing left to be careful about and
-the finalizer goes at once (R20). But a cloud that knows no such machine while its node is alive is
-not believed: the drain goes on, and then waits for a person, or for the node to fall silent.
+the finalizer goes at once, unless the out-of-service taint is about to free volumes (R20).
+But a cloud that knows no such machine while its node is alive is not believed: the drain goes on,
+and then waits for a person, or for the node to fall silent.
 
 The finalizer is shared with Karpenter: a node whose Machine is not ours is never touched. Other
 people's finalizers stay.
@@ -19,7 +20,16 @@ from typing import TypeAlias, assert_never
 import msgspec
 
 from unmoor.lifecycle import detach, drain, telling, whereabouts
-from unmoor.lifecycle.effects import Delete, Fact, Observe, Patch, Terminate, remove_finalizer, say
+from unmoor.lifecycle.effects import (
+    Delete,
+    Fact,
+    Observe,
+    Patch,
+    Terminate,
+    cordon,
+    remove_finalizer,
+    say,
+)
 from unmoor.lifecycle.eviction import Memory, remembered
 from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
@@ -31,6 +41,7 @@ from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
 from unmoor.policy.drain import deadline_of
 from unmoor.policy.ownership import is_our_machine, is_our_scheme, is_ours, why_not_ours
+from unmoor.policy.shutdown.situation import named
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
@@ -48,6 +59,14 @@ class MachineGone(msgspec.Struct, frozen=True):
     """The cloud says that there is no such machine any more."""
 
     node: Node
+
+
+class Stranded(msgspec.Struct, frozen=True):
+    """The machine is gone or going; the Node stays so that its taint can free volumes (R20)."""
+
+    node: Node
+    volumes: tuple[str, ...]
+    since: float
 
 
 class Draining(msgspec.Struct, frozen=True):
@@ -88,7 +107,15 @@ class Releasing(msgspec.Struct, frozen=True):
 
 
 Phase: TypeAlias = (
-    Nothing | NotOurs | MachineGone | Draining | Detaching | Disputed | Ending | Releasing
+    Nothing
+    | NotOurs
+    | MachineGone
+    | Stranded
+    | Draining
+    | Detaching
+    | Disputed
+    | Ending
+    | Releasing
 )
 
 
@@ -103,13 +130,22 @@ def phase_of(view: View, key: str, memory: Memory | None, moment: Moment) -> Pha
         return NotOurs(node)
     is_disputed = whereabouts.is_disputed(view, node.provider_id, moment)
     if whereabouts.is_gone(view, node.provider_id) and not is_disputed:
-        return MachineGone(node)
+        return _stranded(view, node, memory, moment) or MachineGone(node)
     if whereabouts.is_told_to_go(view, node.provider_id):
-        return Releasing(node, "its machine was told to go")
+        held = _stranded(view, node, memory, moment) if detach.awaited(view, node) else None
+        return held or Releasing(node, "its machine was told to go")
     progress = drain.advance(view, node, order_of(view, node), memory, moment)
     if not progress.is_drained:
         return Draining(node, progress)
     return _when_drained(view, node, progress, moment)
+
+
+def _stranded(view: View, node: Node, memory: Memory | None, moment: Moment) -> Stranded | None:
+    volumes = detach.stranded(view, node, moment)
+    began_at = remembered(node, memory, moment).stranded_at
+    since = moment.mono if began_at is None else began_at
+    is_in_time = moment.mono < since + view.settings.cadence.detach_limit_s
+    return Stranded(node, volumes, since) if volumes and is_in_time else None
 
 
 def _when_drained(view: View, node: Node, progress: drain.Progress, moment: Moment) -> Phase:
@@ -153,6 +189,8 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
             return _saying(view, node, _not_ours(view, node), memory, moment)
         case MachineGone(node):
             return _gone(view, node, memory, moment)
+        case Stranded():
+            return _holding(view, phase, memory, moment)
         case Draining(node, progress) | Disputed(node, progress):
             return _awaiting(view, node, progress.step, moment)
         case Detaching():
@@ -246,6 +284,30 @@ def _detaching(view: View, phase: Detaching, moment: Moment) -> Step[Memory]:
         Step(wake_at=earliest(poll_at, phase.until)),
     )
     return _awaiting(view, node, join(phase.progress.step, waiting), moment)
+
+
+def _holding(view: View, phase: Stranded, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """The taint itself is set by ``shutdown.out_of_service``, on the same proof as any other."""
+    node, cadence = phase.node, view.settings.cadence
+    volumes = named(phase.volumes, "volume")
+    verdict = Verdict(
+        subject=ref_of(node),
+        method=Method.TERMINATION,
+        reason=Reason.VOLUMES_ATTACHED,
+        message=(
+            f"node {node.name} outlives its machine until the out-of-service taint has freed "
+            f"{volumes}, for {cadence.detach_limit_s:g} s at most (cadence.detachLimit)"
+        ),
+        evidence={"volumes": len(phase.volumes)},
+        event="AwaitingVolumeDetachment",
+    )
+    known = msgspec.structs.replace(remembered(node, memory, moment), stranded_at=phase.since)
+    closing = cordon(node, claim=Method.TERMINATION.value, why="its machine is gone")
+    waiting = Step[Memory](
+        effects=() if node.is_cordoned else (closing,),
+        wake_at=min(moment.after(cadence.power_poll_s), phase.since + cadence.detach_limit_s),
+    )
+    return join(join(_machines(view, node), waiting), _saying(view, node, verdict, known, moment))
 
 
 def _end(view: View, node: Node, progress: drain.Progress, moment: Moment) -> Step[Memory]:

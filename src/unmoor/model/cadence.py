@@ -185,6 +185,12 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     terminate_again_s: Annotated[
         float, Meta(description="after a refused or lost termination, until the next attempt")
     ] = 5.0
+    power_poll_s: Annotated[
+        float, Meta(description="between two looks at a lost node and its machine's power state")
+    ] = 10.0
+    power_proof_s: Annotated[
+        float, Meta(description="a report that a machine is off is proof this long after asking")
+    ] = 15.0
     # Draining
     cordon_quiet_s: Annotated[
         float,

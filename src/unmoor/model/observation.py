@@ -28,6 +28,8 @@ class Asked(StrEnum):
     """Is it there? (provider id) -> CloudInstance, or a problem of kind NOT_FOUND"""
     INSTANCES = "instances"
     """Which are there? (cluster) -> tuple of CloudInstance"""
+    POWER = "power"
+    """What does the fencing plug-in report? (node uid) -> PowerState"""
     LAUNCH = "launch"
     """What came of an attempt? (token) -> CloudInstance"""
     TERMINATION = "termination"
@@ -108,6 +110,12 @@ class Answer(msgspec.Struct, Generic[T], frozen=True):
     at: Moment
     result: T | None = None
     problem: Problem | None = None
+    began_at: float | None = None
+
+    @property
+    def asked_at(self) -> float:
+        """When the question was put (monotonic): what a slow answer says may be that old."""
+        return self.at.mono if self.began_at is None else self.began_at
 
     def again_at(self, pause_s: float) -> float:
         """When to ask again (monotonic): after ``pause_s``, or later if that is what they want."""

@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Meta
 
 from unmoor.model import duration, names, reading
+from unmoor.model.aws_settings import ASSUME_ROLE_LEAST_S, AWSSettings
 from unmoor.model.cadence import Cadence
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.reading import OFF
@@ -27,7 +28,6 @@ NAMESPACE = "karpenter"
 """Where the ConfigMap and the lease are, unless somebody says otherwise."""
 
 BATCH_LEAST_S = 1.0
-ASSUME_ROLE_LEAST_S = 15 * MINUTE
 CADENCE_LEAST_S = 0.001
 """A shorter interval would keep a processor busy with nothing."""
 
@@ -40,38 +40,6 @@ METHODS = ("expiration", "drift", "emptiness", "consolidation")
 """Which may be observed; in the order in which they act (001:15)."""
 
 _OURS = ("unmoor.", "cadence.")
-
-
-class AWSSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The ``aws.*`` keys (spec 1.5)."""
-
-    assume_role_arn: Annotated[str, Meta(description="the role to act as")] = ""
-    assume_role_duration_s: Annotated[
-        float, Meta(description="how long a session of that role lasts; at least 15m")
-    ] = ASSUME_ROLE_LEAST_S
-    cluster_ca_bundle: Annotated[str, Meta(description="given to nodes that join")] = ""
-    cluster_name: Annotated[str, Meta(description="marks instances as this cluster's")] = ""
-    cluster_endpoint: Annotated[
-        str, Meta(description="where nodes find the API server; empty, or an absolute URL")
-    ] = ""
-    default_instance_profile: Annotated[
-        str, Meta(description="for node templates that name none")
-    ] = ""
-    enable_pod_eni: Annotated[bool, Meta(description="count pod network interfaces")] = False
-    enable_eni_limited_pod_density: Annotated[
-        bool, Meta(description="a node takes as many pods as it has addresses")
-    ] = True
-    isolated_vpc: Annotated[bool, Meta(description="do not refresh on-demand prices")] = False
-    vm_memory_overhead_percent: Annotated[
-        float, Meta(description="the share of memory that a machine keeps for itself")
-    ] = 0.075
-    interruption_queue_name: Annotated[
-        str, Meta(description="where interruptions are announced; empty: nowhere")
-    ] = ""
-    tags: Annotated[
-        dict[str, str], Meta(description="tags for every instance, as a JSON object")
-    ] = msgspec.field(default_factory=dict)
-    reserved_enis: Annotated[int, Meta(description="network interfaces that are not for pods")] = 0
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -159,6 +127,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     instance_gc_start_rounds: Annotated[
         int, Meta(description="how many of the searches for lost instances are the quick ones")
     ] = 20
+    out_of_service: Annotated[
+        bool, Meta(description="a lost node that is proven powered off is tainted out-of-service")
+    ] = False
+    kept_shutdown_pods: Annotated[
+        int | None,
+        Meta(description="how many pods ended by a node shutdown each owner keeps; off: all"),
+    ] = None
     aws: AWSSettings = AWSSettings()
     cadence: Cadence = Cadence()
 
@@ -333,6 +308,8 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("unmoor.driftShareMost", "", "drift_share_most", reading.part),
     Setting("unmoor.steering", "", "steering", reading.boolean),
     Setting("unmoor.instanceGcStartRounds", "", "instance_gc_start_rounds", reading.count(0)),
+    Setting("unmoor.outOfService", "", "out_of_service", reading.boolean),
+    Setting("unmoor.keptShutdownPods", "", "kept_shutdown_pods", reading.most(0)),
     Setting("aws.assumeRoleARN", "aws", "assume_role_arn", reading.text),
     Setting(
         "aws.assumeRoleDuration",

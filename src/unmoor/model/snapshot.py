@@ -50,6 +50,7 @@ class Identity(msgspec.Struct, frozen=True):
     is_observing: bool = False
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
+    has_fencing: bool = False
 
 
 class Unreadable(msgspec.Struct, frozen=True):

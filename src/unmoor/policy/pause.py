@@ -79,11 +79,11 @@ def of_node(node: Node, moment: Moment) -> Pause | None:
     return _now(node.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
-def why(view: View, node: Node, provisioner: Provisioner, moment: Moment) -> str:
+def why(view: View, node: Node, provisioner: Provisioner | None, moment: Moment) -> str:
     """Say who holds this node back, and how to lift it, "" for nobody."""
     if found := of_node(node, moment):
         return f'node {node.name} is {found}; remove its annotation "{names.PAUSED}" to go on'
-    if found := of_provisioner(provisioner, moment):
+    if provisioner is not None and (found := of_provisioner(provisioner, moment)):
         return (
             f"provisioner {provisioner.name} is {found}; "
             f'remove its annotation "{names.PAUSED}" to go on'

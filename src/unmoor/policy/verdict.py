@@ -31,6 +31,8 @@ class Method(StrEnum):
     """Machines for pods that wait for a node: what makes nodes come, not go."""
     LIFECYCLE = "lifecycle"
     """Launch, registration, initialisation, garbage collection."""
+    SHUTDOWN = "shutdown"
+    """The node has shut down, or lost power."""
 
 
 class Reason(StrEnum):
@@ -131,6 +133,14 @@ class Reason(StrEnum):
     MACHINE_UNKNOWN = "machine-unknown"
     VOLUMES_ATTACHED = "volumes-attached"
     TERMINATION_REFUSED = "termination-refused"
+    # A node that has shut down without notice (004:196-267).
+    NOT_PROVEN_OFF = "not-proven-off"
+    OUT_OF_SERVICE_HELD = "out-of-service-held"
+    OUT_OF_SERVICE = "out-of-service"
+    READY_BUT_OUT_OF_SERVICE = "ready-but-out-of-service"
+    BACK_IN_SERVICE = "back-in-service"
+    FORCED_DETACH_PENDING = "forced-detach-pending"
+    FORCE_DETACHED = "force-detached"
     # A machine's life (spec 6).
     INVALID = "invalid"
     INSUFFICIENT_CAPACITY = "insufficient-capacity"

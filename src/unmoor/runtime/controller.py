@@ -21,7 +21,7 @@ from unmoor.runtime.informer import Informer, Report, ignore
 from unmoor.runtime.interpreter import Interpreter
 from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, Leader, LeaseTimes
 from unmoor.runtime.loop import Loop
-from unmoor.runtime.ports import Api, Clock, Cloud, Executor, Query, Recorder
+from unmoor.runtime.ports import Api, Clock, Cloud, Executor, Fencing, Query, Recorder
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.store import Store
 from unmoor.runtime.story import Observer, Story
@@ -68,6 +68,7 @@ class Ports(msgspec.Struct, frozen=True, kw_only=True):
     executor: Executor
     recorder: Recorder
     cloud: Cloud | None = None
+    fencing: Fencing | None = None
     jitter: Callable[[], float]
 
 
@@ -111,7 +112,8 @@ class Controller:
         scheme = ports.cloud.scheme if ports.cloud is not None else ""
         cluster = options.cluster or options.settings.aws.cluster_name
         is_observing, namespace = options.is_observing, options.namespace
-        who = Identity(cluster, scheme, is_observing, namespace, options.settings_name)
+        has_fencing = ports.fencing is not None
+        who = Identity(cluster, scheme, is_observing, namespace, options.settings_name, has_fencing)
         self.store = Store(options.settings, who)
         self.story = Story()
         self.leader: Leader | None = None
@@ -137,9 +139,7 @@ class Controller:
         )
         self.loop = Loop(
             self.store,
-            Interpreter(
-                ports.api, self.store, ports.clock, cloud=ports.cloud, recorder=ports.recorder
-            ),
+            _interpreter(ports, self.store),
             ports.clock,
             executor=ports.executor,
             observers=(self.story, *observers),
@@ -204,6 +204,17 @@ class Controller:
             self.store.identity = msgspec.structs.replace(known, cluster=read.aws.cluster_name)
         self.store.configure(read)
         self.loop.wake_all()
+
+
+def _interpreter(ports: Ports, store: Store) -> Interpreter:
+    return Interpreter(
+        ports.api,
+        store,
+        ports.clock,
+        cloud=ports.cloud,
+        recorder=ports.recorder,
+        fencing=ports.fencing,
+    )
 
 
 def _say_nothing(_what: bool | str) -> None:  # noqa: FBT001 - as above

@@ -16,8 +16,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeAlias
 
-import msgspec
-
 from unmoor.lifecycle import telling
 from unmoor.lifecycle.effects import (
     AnyEffect,
@@ -34,6 +32,7 @@ from unmoor.lifecycle.effects import (
     Terminate,
 )
 from unmoor.model.base import JSON, Ref
+from unmoor.model.fencing import FencingTarget
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.observation import OF_THE_API_SERVER, Answer, Asked, Problem, ProblemKind
 from unmoor.model.selection import wish_in
@@ -44,12 +43,13 @@ from unmoor.runtime.ports import (
     Clock,
     Cloud,
     DeleteOptions,
+    Fencing,
     PortError,
     Query,
     Recorder,
     Unreachable,
 )
-from unmoor.runtime.problems import problem_of
+from unmoor.runtime.problems import may_be_looked_up, problem_of, with_pause_of
 from unmoor.runtime.store import Store
 from unmoor.runtime.story import Outcome
 
@@ -72,6 +72,7 @@ _QUESTIONS: dict[Asked, Callable[[Cloud, str], Awaitable[Any]]] = {
     Asked.SELECTION: lambda cloud, wish: cloud.discover(wish_in(wish)),
 }
 _BUG = Problem(ProblemKind.UNKNOWN, "a bug of ours")
+_Call: TypeAlias = Callable[[], Awaitable[Any]]
 _Asking: TypeAlias = (
     Patch | Create | Delete | Evict | Launch | Terminate | Observe | Nominate | Avoid | Suppose
 )
@@ -82,13 +83,21 @@ class Interpreter:
     """Executes effects. ``cloud`` None: no provider is configured, every cloud effect fails."""
 
     def __init__(
-        self, api: Api, store: Store, clock: Clock, *, cloud: Cloud | None, recorder: Recorder
+        self,
+        api: Api,
+        store: Store,
+        clock: Clock,
+        *,
+        cloud: Cloud | None,
+        recorder: Recorder,
+        fencing: Fencing | None = None,
     ) -> None:
         """Hold the ports."""
         self._api = api
         self._store = store
         self._clock = clock
         self._cloud = cloud
+        self._fencing = fencing
         self._recorder = recorder
         self._requests = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
         self._calls = asyncio.Semaphore(CONCURRENT_CLOUD_MAX)
@@ -221,8 +230,8 @@ class Interpreter:
             problem = problem_of(error, ref)
             if problem.kind is ProblemKind.NOT_FOUND:
                 self._store.forget(ref.kind, ref.key, ref.uid)
-            elif _may_be_looked_up(problem):
-                problem = _with_pause_of(await self._read(ref), problem)
+            elif may_be_looked_up(problem):
+                problem = with_pause_of(await self._read(ref), problem)
             if ref.kind != PODS.kind:
                 self._remember(Asked.WRITE, ref.uid, problem)
             return problem
@@ -329,18 +338,17 @@ class Interpreter:
         return await self._ask(Asked.TERMINATION, effect.provider_id, terminate)
 
     async def _observe(self, effect: Observe) -> Problem | None:
-        match effect.asked:
-            case asked if asked in _QUESTIONS:  # of the cloud
-                question = _QUESTIONS[effect.asked]
-                return await self._ask(
-                    effect.asked, effect.subject, lambda cloud: question(cloud, effect.subject)
-                )
+        asked, subject = effect.asked, effect.subject
+        match asked:
+            case _ if asked in _QUESTIONS:  # of the cloud
+                question = _QUESTIONS[asked]
+                return await self._ask(asked, subject, lambda cloud: question(cloud, subject))
             case Asked.OBJECT if effect.ref is not None:
                 problem = await self._read(effect.ref)
-                self._answer(
-                    effect.asked, effect.subject, True if problem is None else None, problem
-                )
+                self._answer(asked, subject, True if problem is None else None, problem)
                 return problem
+            case Asked.POWER:
+                return await self._record(asked, subject, lambda: self._power_state(effect.ref))
             case Asked.PODS:
                 return await self._roll_call(effect.subject)
             case Asked.NODES:
@@ -351,14 +359,22 @@ class Interpreter:
     async def _ask(
         self, asked: Asked, subject: str, question: Callable[[Cloud], Awaitable[Any]]
     ) -> Problem | None:
+        return await self._record(asked, subject, lambda: question(self._provider()))
+
+    async def _record(self, asked: Asked, subject: str, call: _Call) -> Problem | None:
+        began_at, result, problem = self._clock.now().mono, None, None
         try:
-            result = await question(self._provider())
+            result = await call()
         except PortError as error:
             problem = problem_of(error)
-            self._answer(asked, subject, None, problem)
-            return problem
-        self._answer(asked, subject, result, None)
-        return None
+        self._store.record(asked, subject, Answer(self._clock.now(), result, problem, began_at))
+        return problem
+
+    async def _power_state(self, ref: Ref | None) -> str:
+        node = None if ref is None else self._store.find(ref)
+        if node is None or self._fencing is None:
+            raise Unreachable(f"{ref} is gone, or no fencing plug-in is configured")
+        return await self._fencing.power_state(FencingTarget(node.name, node.uid, node.provider_id))
 
     def _provider(self) -> Cloud:
         if self._cloud is None:
@@ -367,19 +383,6 @@ class Interpreter:
 
     def _answer(self, asked: Asked, subject: str, result: Any, problem: Problem | None) -> None:
         self._store.record(asked, subject, Answer(self._clock.now(), result, problem))
-
-
-def _may_be_looked_up(problem: Problem) -> bool:
-    """A server that names a time is left alone until then; what it turned away it has not done."""
-    is_busy = problem.kind is ProblemKind.TOO_MANY_REQUESTS
-    return not is_busy and problem.retry_after_s is None
-
-
-def _with_pause_of(look: Problem | None, problem: Problem) -> Problem:
-    """The look after a failure failed as well: the pause that it was told is kept."""
-    if look is None or look.retry_after_s is None:
-        return problem
-    return msgspec.structs.replace(problem, retry_after_s=look.retry_after_s)
 
 
 def _is_gone(answer: JSON) -> bool:

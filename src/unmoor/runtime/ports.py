@@ -18,6 +18,7 @@ import msgspec
 
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import JSON, Ref
+from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest, OfferingName
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.model.moment import Moment
@@ -236,6 +237,17 @@ class Cloud(Protocol):
 
     async def discover(self, wish: Wish) -> Selection:
         """What the selectors of a node template find now; "invalid" when one means nothing."""
+        ...
+
+
+class Fencing(Protocol):
+    """A fencing plug-in: it knows the power state of machines, as a BMC or a hypervisor does."""
+
+    async def power_state(self, target: FencingTarget) -> PowerState:
+        """The state now, never from a cache; UNKNOWN for a machine that it does not know.
+
+        Raises CloudError or Unreachable. Must not block the event loop.
+        """
         ...
 
 

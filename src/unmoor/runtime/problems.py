@@ -5,6 +5,8 @@ Must not: know effects, or what is done about a problem.
 
 from __future__ import annotations
 
+import msgspec
+
 from unmoor.model.base import Ref
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.runtime.ports import ApiError, CloudError, PortError
@@ -50,3 +52,16 @@ def problem_of(error: PortError, ref: Ref | None = None) -> Problem:
             return Problem(kind, error.message, 0, error.retry_after_s, error.sold_out)
         case _:
             return Problem(ProblemKind.UNKNOWN, str(error) or type(error).__name__)
+
+
+def may_be_looked_up(problem: Problem) -> bool:
+    """A server that names a time is left alone until then; what it turned away it has not done."""
+    is_busy = problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    return not is_busy and problem.retry_after_s is None
+
+
+def with_pause_of(look: Problem | None, problem: Problem) -> Problem:
+    """The look after a failure failed as well: the pause that it was told is kept."""
+    if look is None or look.retry_after_s is None:
+        return problem
+    return msgspec.structs.replace(problem, retry_after_s=look.retry_after_s)

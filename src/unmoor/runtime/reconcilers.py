@@ -49,6 +49,7 @@ from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment
 from unmoor.runtime.reconciler import ONE, Reconciler, StepFunction, Wake, Where, either
+from unmoor.runtime.shutdown_rows import SHUTDOWN_ROWS
 
 # Nodes that are on their way out.
 
@@ -370,6 +371,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         step=settings.advance,
         wakes=(Wake("ConfigMap", our_settings),),
     ),
+    *SHUTDOWN_ROWS,
 )
 """Every controller, in the order in which the page of controllers lists them."""
 
@@ -377,6 +379,14 @@ OBSERVING: tuple[Reconciler, ...] = tuple(
     msgspec.structs.replace(row, step=_harmless(row.step))
     for row in RECONCILERS
     if row.name
-    in {"disruption-conditions", "deprovisioning", "node-template", "unreadable", "settings"}
+    in {
+        "disruption-conditions",
+        "deprovisioning",
+        "node-template",
+        "unreadable",
+        "settings",
+        "out-of-service",
+        "forced-detach",
+    }
 )
 """Those of a process that only observes: they decide, and none touches a node, pod or machine."""

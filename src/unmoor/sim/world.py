@@ -21,7 +21,7 @@ import msgspec
 from unmoor.model.instance import InstanceType
 from unmoor.runtime.controller import Controller, Options, Ports
 from unmoor.runtime.loop import InlineExecutor
-from unmoor.runtime.ports import Api, Cloud
+from unmoor.runtime.ports import Api, Cloud, Fencing
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
@@ -143,6 +143,8 @@ class Process:
         self._reconcilers = reconcilers
         self._task: asyncio.Task[None] | None = None
         self._gate = Gate(self._api)
+        self.fencing: Fencing | None = None
+        """The plug-in of its next start."""
         self.controller: Controller | None = None
         self.clock = VirtualClock(world.epoch)
         """Its own: only its wall clock may be wrong."""
@@ -170,6 +172,7 @@ class Process:
                 executor=InlineExecutor(self._think),
                 recorder=recorder,
                 cloud=self._cloud,
+                fencing=self.fencing,
                 jitter=dice.random,
             ),
             self._options,

@@ -26,6 +26,7 @@ COMMANDS = {
     "check": "Find what will block or harm the removal of nodes.",
     "history": "List past commands, with predicted and real saving.",
     "drain": "Drain nodes of any cluster, under their disruption budgets.",
+    "rescue": "Free the pods and volumes of a node that is powered off.",
     "apply": "Carry out a saved plan, checking each command first.",
     "sim": "Play nodes and machines that do not exist.",
     "demo": "Watch nodes being taken out of service, in under a minute.",

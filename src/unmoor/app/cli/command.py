@@ -115,6 +115,39 @@ def cluster_options(function: F) -> F:
     )(function)
 
 
+def fencing_option(function: F) -> F:
+    """Add ``--fencing``; the parameter is the loaded plug-in, or None."""
+    return click.option(
+        "--fencing",
+        metavar="PLUGIN",
+        callback=_fencing,
+        help="A plug-in that reports whether a machine is powered off: an entry point of the group "
+        "unmoor.fencing, module:factory, or exec:PROGRAM (it gets node name and provider id, and "
+        "prints off, on or unknown).",
+    )(function)
+
+
+def _fencing(_context: click.Context, _option: click.Parameter, given: str | None) -> object:
+    if not given:
+        return None
+    from unmoor.cloud import fencing  # noqa: PLC0415 - `--help` does not need it
+
+    try:
+        return fencing.load(given)
+    except fencing.PluginError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def node_name(given: str) -> str:
+    """Return NAME of ``node/NAME`` or ``NAME``. Raises UsageError."""
+    kind, slash, name = given.rpartition("/")
+    if slash and kind not in {"node", "nodes", "no"}:
+        raise click.UsageError(f"{given!r} is no node: write node/NAME, or just NAME")
+    if not name:
+        raise click.UsageError(f"{given!r} has no name: write node/NAME, or just NAME")
+    return name
+
+
 def print_json(value: object) -> None:
     """Print one JSON document on one line, keys in a stable order."""
     click.echo(json.dumps(value, sort_keys=True))

@@ -18,6 +18,7 @@ from unmoor.app.cli.command import (
     Command,
     Failure,
     cluster_options,
+    node_name,
     output_option,
     print_json,
 )
@@ -115,7 +116,7 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **chosen: Any) -> None:
     With --dry-run the server itself is asked, by dry-run evictions; exit code 1 means that a pod
     would be held as things stand.
     """
-    choice = Choice(nodes=tuple(dict.fromkeys(_name(node) for node in nodes)), **chosen)
+    choice = Choice(nodes=tuple(dict.fromkeys(node_name(node) for node in nodes)), **chosen)
     from unmoor.app import logs, stopping  # noqa: PLC0415 - heavy
 
     logs.configure(level="error", form="text")
@@ -125,15 +126,6 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **chosen: Any) -> None:
     session = _Session(choice)
     if asyncio.run(stopping.until_stopped(session.run())) is None:
         raise session.interrupted()
-
-
-def _name(given: str) -> str:
-    kind, slash, name = given.rpartition("/")
-    if slash and kind not in {"node", "nodes", "no"}:
-        raise click.UsageError(f"{given!r} is no node: write node/NAME, or just NAME")
-    if not name:
-        raise click.UsageError(f"{given!r} has no name: write node/NAME, or just NAME")
-    return name
 
 
 class _Session:

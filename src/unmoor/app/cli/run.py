@@ -17,6 +17,7 @@ from unmoor.app.cli.command import (
     Command,
     Failure,
     cluster_options,
+    fencing_option,
     output_option,
     price_options,
     print_json,
@@ -70,6 +71,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
     help="Where machines come from. On a cluster whose machines belong to a provider that is not "
     "configured, unmoor does nothing.",
 )
+@fencing_option
 @price_options
 @click.option(
     "--cluster-name",
