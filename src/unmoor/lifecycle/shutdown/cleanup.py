@@ -1,7 +1,7 @@
 """Which pods that a node shutdown ended or rejected are deleted? (R76)
 
 With ``unmoor.keptShutdownPods`` set, all but the newest so many of each controller, once it has
-replaced them. They are recognised by their status message: the reason "Terminated" has other causes.
+replaced them. Their status message tells them apart: the reason "Terminated" has other causes.
 
 Must not: delete a pod without a controller (nothing else holds its definition), or one with a
 finalizer (a Job has not counted it yet).
@@ -18,7 +18,7 @@ from unmoor.model.moment import FIRST, Moment
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import pause
-from unmoor.policy.shutdown.pod_status import REJECTED_MESSAGE, TERMINATED_MESSAGE
+from unmoor.policy.shutdown.status import REJECTED_MESSAGE, TERMINATED_MESSAGE
 
 DELETIONS_MAX = 100
 """So many pods of one controller are deleted in one step."""
@@ -58,7 +58,8 @@ def _replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]:
     owner = ended[0].metadata.controller
     replica_set = view.get(REPLICA_SETS, owner.name, ended[0].namespace) if owner else None
     if owner is not None and replica_set is not None and replica_set.uid == owner.uid:
-        return ended if sum(pod.is_ready for pod in others) >= replica_set.spec.replicas else []
+        wanted = replica_set.spec.replicas or 0
+        return ended if sum(pod.is_ready for pod in others) >= wanted else []
     healthy = (pod for pod in others if pod.is_ready or pod.status.phase == "Succeeded")
     newest = max(map(_created, healthy), default=FIRST)
     return [pod for pod in ended if _created(pod) < newest]

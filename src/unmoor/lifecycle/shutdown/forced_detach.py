@@ -22,7 +22,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable: the volumes that were attached at the last look, and those of them without a pod."""
+    """Droppable: the volumes that were attached at the last look, and those without a pod."""
 
     uid: str
     attached: tuple[str, ...] = ()
@@ -86,7 +86,7 @@ def _forced(node: Node, volume: str) -> Verdict:
             "if the machine was still running, there is a risk of data corruption; check the volume"
         ),
         evidence={"volume": volume},
-        event="VolumeForceDetached",
+        event="ForceDetached",
         is_warning=True,
         is_refusal=False,
     )

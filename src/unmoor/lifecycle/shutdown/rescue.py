@@ -149,7 +149,7 @@ def _moved(view: View, node: Node, found: Situation) -> list[Check]:
     short = tuple(
         "/".join(one.key)
         for one in workloads
-        if one is not None and one.status.ready_replicas < one.spec.replicas
+        if one is not None and one.status.ready_replicas < (one.spec.replicas or 0)
     )
     ready = "all replicas are ready" if record else "not checked: the taint was set by hand"
     checks = []

@@ -22,6 +22,7 @@ from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.taint import NO_EXECUTE, Taint
 from unmoor.policy.shutdown import power
+from unmoor.policy.shutdown.situation import situation_of
 from unmoor.policy.shutdown.taint_record import TAINT, Record
 
 WORKLOAD_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind)
@@ -61,10 +62,12 @@ def add(
 ) -> Patch:
     """Add the out-of-service taint and its record."""
     at = moment.wall.replace(microsecond=0)  # the API keeps whole seconds
+    leaving = situation_of(view, node, moment).pods_left
     workloads = {
         (owner.kind, pod.namespace, owner.name)
         for pod in view.pods_on(node.name)
         if (owner := pod.metadata.controller) is not None and owner.kind in WORKLOAD_KINDS
+        if "/".join(pod.key) in leaving
     }
     record = msgspec.json.encode(Record(by, at, proof.detail, tuple(sorted(workloads)))).decode()
     taint = msgspec.structs.replace(TAINT, effect=effect, time_added=at)

@@ -14,14 +14,16 @@ from enum import StrEnum
 
 import msgspec
 
+from unmoor.engine.volumes import claims_of
 from unmoor.model.kinds import VOLUMES
-from unmoor.model.moment import Moment, later, rfc3339
+from unmoor.model.moment import FIRST, Moment, later, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment
 from unmoor.model.taint import NO_EXECUTE, Taint, tolerates
 from unmoor.model.wording import counted
+from unmoor.policy.shutdown.attach_detach import attachable
 from unmoor.policy.shutdown.taint_record import TAINT, taints_of
 
 NAMED_MAX = 3
@@ -114,11 +116,8 @@ def outlook(found: Situation) -> tuple[str, ...]:
 
 def is_mounted(view: View, node: Node, volume: str) -> bool:
     """True when the node last reported this PersistentVolume in ``status.volumesInUse``."""
-    found = view.get(VOLUMES, volume)
-    if found is None or found.spec.csi is None:
-        return bool(node.status.volumes_in_use)  # it may be any of them
-    csi = found.spec.csi
-    return f"kubernetes.io/csi/{csi.driver}^{csi.volume_handle}" in node.status.volumes_in_use
+    found, in_use = attachable(view.get(VOLUMES, volume)), node.status.volumes_in_use
+    return bool(in_use) if found is None else found.unique_name in in_use  # unknown: any of them
 
 
 def named(items: Sequence[str], noun: str) -> str:
@@ -139,7 +138,7 @@ def _held_pod(node: Node, pod: Pod, moment: Moment) -> HeldPod:
         return HeldPod(name, PodState.TERMINATING)
     evicting = [one for one in node.spec.taints if one.effect == NO_EXECUTE]
     times = [
-        later(one.time_added or moment.wall, for_s)
+        later(max(one.time_added or moment.wall, pod.metadata.creation_timestamp or FIRST), for_s)
         for one in evicting
         if (for_s := _tolerated_s(pod, one)) is not None
     ]
@@ -165,7 +164,9 @@ def _held_volume(
 ) -> HeldVolume:
     volume = attachment.spec.source.persistent_volume_name or ""
     claims = {claim.key for claim in view.claims_of(volume)}
-    users = [held for pod, held in pods if not claims.isdisjoint(_claims_of(pod))]
+    users = [
+        held for pod, held in pods if any((pod.namespace, one) in claims for one in claims_of(pod))
+    ]
     return HeldVolume(
         name=volume or attachment.name,
         pods=tuple(one.name for one in users),
@@ -173,14 +174,6 @@ def _held_volume(
         is_mounted=bool(volume) and is_mounted(view, node, volume),
         is_detaching=attachment.is_deleting,
     )
-
-
-def _claims_of(pod: Pod) -> list[tuple[str, str]]:
-    return [
-        (pod.namespace, claim.claim_name if claim else f"{pod.name}-{one.name}")
-        for one in pod.spec.volumes
-        if (claim := one.persistent_volume_claim) is not None or one.ephemeral is not None
-    ]
 
 
 def _about_pods(found: Situation) -> list[str]:

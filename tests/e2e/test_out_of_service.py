@@ -1,0 +1,93 @@
+"""The automation and ``unmoor rescue`` with a real kube-controller-manager, side by side."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator
+from random import Random
+
+import pytest
+
+from tests import controlplane
+from tests.app.loopback import UNMOOR
+from tests.e2e.test_scenarios import real_stage
+from tests.scenarios import objects
+from tests.scenarios.power_cuts import database
+from tests.scenarios.settings import SETTINGS
+from tests.scenarios.stage import Stage
+from tests.scenarios.virtual import NAMESPACE
+from unmoor.model import kinds, names
+from unmoor.model.crds import all_crds
+from unmoor.model.instance import InstanceState
+from unmoor.sim.actors import actor
+from unmoor.sim.actors.attacher import Attacher, AttacherDelays
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.ControlPlane]:
+    monitor = controlplane.NodeMonitor(period_s=1.0, grace_s=14.0)
+    with controlplane.ControlPlane(
+        directory=tmp_path_factory.mktemp("plane"), node_monitor=monitor
+    ) as up:
+        up.wait_for_service_account()
+        up.create(*all_crds())
+        up.kubectl("wait", "--for=condition=Established", "crd", "--all")
+        settings = SETTINGS | {"unmoor__outOfService": "true", "cadence__powerPoll": "1s"}
+        up.create(objects.namespace(NAMESPACE)[1], objects.settings(NAMESPACE, **settings)[1])
+        yield up
+
+
+async def by_the_controller(stage: Stage) -> None:
+    db = await database(stage, "automatic")
+    await db.power(is_on=False)
+    await stage.eventually("the pod has moved", db.has_moved, 120)
+    assert not await db.is_untainted()
+
+    await db.power(is_on=True)
+    await stage.eventually("our taint is removed", db.is_untainted)
+
+
+async def by_a_person(stage: Stage, kubeconfig: str) -> None:
+    db = await database(stage, "manual")
+
+    async def rescue(*args: str) -> tuple[int | None, str]:
+        given = (f"node/{db.node}", "--kubeconfig", kubeconfig, "--cloud", "simulated", *args)
+        process = await asyncio.create_subprocess_exec(
+            UNMOOR, "rescue", *given, stdout=asyncio.subprocess.PIPE
+        )
+        out, _ = await process.communicate()
+        return process.returncode, out.decode()
+
+    async def is_stopped() -> bool:
+        listed = await stage.cloud.list(objects.CLUSTER)
+        return any(db.node in i.provider_id and i.state is InstanceState.STOPPED for i in listed)
+
+    paused = {"metadata": {"annotations": {names.PAUSED: "true"}}}
+    await stage.api.patch(kinds.NODES.ref(db.node), paused)
+    await db.power(is_on=False)
+    await db.until_ready(is_ready=False)
+    await stage.eventually("the machine is stopped", is_stopped)
+    code, out = await rescue("--timeout", "2m")
+    assert code == 0, out
+    assert "ok       powered-off" in out
+    assert await db.has_moved()
+
+    await db.power(is_on=True)
+    await db.until_ready(is_ready=True)
+    assert not await db.is_untainted()
+    code, out = await rescue("--remove-taint", "-o", "json")
+    assert (code, json.loads(out)["state"]) == (0, "untainted")
+    assert await db.is_untainted()
+
+
+@pytest.mark.timeout(300)
+async def test_a_stateful_pod_leaves_a_stopped_machine(plane: controlplane.ControlPlane) -> None:
+    async with real_stage(plane) as stage, asyncio.TaskGroup() as tasks:
+        cast = actor.Stage(stage.api, stage.clock, Random(2))
+        quick = AttacherDelays(attach_s=(0.1, 0.1), detach_s=(0.1, 0.1))
+        attaching = tasks.create_task(cast.run([Attacher(cast, quick)]))
+        await asyncio.gather(by_the_controller(stage), by_a_person(stage, str(plane.kubeconfig)))
+        attaching.cancel()
