@@ -117,7 +117,7 @@ def test_a_wrong_call_is_exit_code_2_and_says_what_is_wrong(args: tuple[str, ...
 
 @pytest.mark.parametrize(
     ("said", "words"),
-    [("drian", "'drian'. Did you mean 'drain'?"), ("rescue", "No such command 'rescue'.\n")],
+    [("drian", "'drian'. Did you mean 'drain'?"), ("teleport", "No such command 'teleport'.\n")],
 )
 def test_a_command_that_is_misspelt_is_guessed(said: str, words: str) -> None:
     code, _, err = invoke(said, "a")

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import engine
+from tests.bench import engine, zone
 from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
 
 CLUSTERS = (100, 300, 1_000)
@@ -286,5 +286,6 @@ BENCHMARKS = (
         planning,
         read_planning,
     ),
+    zone.BENCHMARK,
 )
 """All of them, in the order of the page."""

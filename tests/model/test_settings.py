@@ -5,6 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from unmoor.model import settings
+from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.cadence import Cadence
 from unmoor.model.settings import DEFAULTS, Settings
 
@@ -211,7 +212,7 @@ def test_every_setting_has_one_key_a_description_and_a_default_that_can_be_read(
         text = setting.default_text()
         if setting.key != "featureGates.driftEnabled":  # unset is a state of its own
             assert setting.value(read({setting.key: text})) == setting.value(DEFAULTS)
-    fields = {*Settings.__struct_fields__, *settings.AWSSettings.__struct_fields__}
+    fields = {*Settings.__struct_fields__, *AWSSettings.__struct_fields__}
     known = {setting.attribute for setting in settings.SETTINGS}
     assert fields | set(Cadence.__struct_fields__) == known | {"aws", "cadence"}
 

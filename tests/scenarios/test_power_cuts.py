@@ -37,6 +37,11 @@ class Story(NamedTuple):
     """The steps with effects of the out-of-service row."""
 
 
+async def elapse(world: World, seconds: float) -> None:
+    """Let virtual time pass."""
+    await world.clock.sleep(seconds)
+
+
 @asynccontextmanager
 async def story(*, is_automatic: bool = True) -> AsyncIterator[Story]:
     acts: asyncio.Queue[Record] = asyncio.Queue()
@@ -77,13 +82,13 @@ async def test_a_pod_moves_and_the_node_returns_wherever_unmoor_crashes(crash_af
         assert acts.empty(), "healthy and booting nodes cost no call"
         crashing = asyncio.create_task(crash())
         await db.power(is_on=False)
-        await world.clock.sleep(MOVED_S + 60)
+        await elapse(world, MOVED_S + 60)
         assert await db.has_moved()
         assert not await db.is_untainted()
         assert "stopped" in (await db.stage.events("OutOfService", db.node))[0]
 
         await db.power(is_on=True)
-        await world.clock.sleep(30)
+        await elapse(world, 30)
         assert await db.is_untainted()
         crashing.result()
 
@@ -92,13 +97,13 @@ async def test_a_pod_moves_and_the_node_returns_wherever_unmoor_crashes(crash_af
 async def test_a_partitioned_node_is_not_tainted_and_a_forced_detach_is_warned_of() -> None:
     async with story() as (world, _, db, _):
         world.kubelets.crash(db.node, 3600)
-        await world.clock.sleep(60)
+        await elapse(world, 60)
         await db.stage.delete(kinds.PODS.ref("db-0", db.field), grace_s=0)
-        await world.clock.sleep(350)
+        await elapse(world, 350)
         assert await db.stage.events("ForcedDetachPending", db.node)
         assert not await db.stage.events("ForceDetached", db.node)
 
-        await world.clock.sleep(20)
+        await elapse(world, 20)
         assert await db.stage.events("ForceDetached", db.node)
         assert await db.is_untainted()
 
@@ -115,7 +120,7 @@ async def test_r20_the_node_of_a_dead_machine_frees_its_volumes_first(
         refs = {"node": kinds.NODES.ref(db.node), "machine": kinds.MACHINES.ref(machine.name)}
         if deleted in refs:
             await db.stage.delete(refs[deleted])
-        await world.clock.sleep(MOVED_S)
+        await elapse(world, MOVED_S)
 
         assert await db.has_moved() == is_automatic
         await db.stage.gone(*refs.values(), within_s=1)
@@ -129,8 +134,9 @@ async def test_a_machine_is_terminated_after_its_volume_is_detached(
     async with story(is_automatic=not is_on) as (world, _, db, _):
         await db.power(is_on=is_on)
         await db.stage.delete(kinds.NODES.ref(db.node))
+        is_told = False
         for _ in range(within_s):
-            await world.clock.sleep(1)
+            await elapse(world, 1)
             is_told = world.server.get(kinds.INSTANCES.ref(db.node))["spec"].get("terminate")
             assert not (is_told and world.stage.store.attachments_on(db.node))
 
@@ -150,7 +156,7 @@ async def test_a_fencing_plugin_proves_what_the_cloud_cannot() -> None:
         unmoor.fencing = Bmc()
         await unmoor.start()
         await db.stage.delete(kinds.INSTANCES.ref(db.node))
-        await world.clock.sleep(MOVED_S)
+        await elapse(world, MOVED_S)
 
         assert await db.has_moved()
         assert "fencing" in (await db.stage.events("OutOfService", db.node))[0]
@@ -164,7 +170,7 @@ async def test_a_rescue_is_interrupted_resumed_and_ended_by_a_person() -> None:
             return Rescue(Ports(world.api, world.clock, world.cloud), db.node, lambda _: None)
 
         await db.power(is_on=False)
-        await world.clock.sleep(400)
+        await elapse(world, 400)
         assert await rescue().run(Request(), dry_run=True) is State.TAINTING
         assert await db.is_untainted()
         with pytest.raises(TimeoutError):
@@ -173,7 +179,7 @@ async def test_a_rescue_is_interrupted_resumed_and_ended_by_a_person() -> None:
         assert await db.has_moved()
 
         await db.power(is_on=True)
-        await world.clock.sleep(60)
+        await elapse(world, 60)
         assert await db.stage.events("ReadyButOutOfService", db.node)
         assert await rescue().run(Request()) is State.RECOVERED
         assert await rescue().run(Request(removes_taint=True)) is State.UNTAINTED
@@ -188,7 +194,7 @@ async def test_pods_ended_before_and_after_the_cleanup_is_turned_on_are_deleted(
             (pod,) = await db.stage.ready(db.field, "web", 1)
             status = {"phase": "Failed", "message": TERMINATED_MESSAGE, "conditions": None}
             await world.api.patch(kinds.ref_of(pod), {"status": status}, subresource="status")
-            await world.clock.sleep(70)
+            await elapse(world, 70)
             assert len(await db.stage.pods(db.field, "web")) == left
 
             await world.api.patch(*objects.settings(NAMESPACE, unmoor__keptShutdownPods="0"))

@@ -10,13 +10,13 @@ Must not: take a list, an error, "not found" or silence for proof.
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any
 
 import msgspec
 
 from unmoor.model import names
 from unmoor.model.base import condition_of
 from unmoor.model.fencing import PowerState
+from unmoor.model.instance import CloudInstance
 from unmoor.model.kinds import LEASES
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -105,7 +105,7 @@ def read(view: View, node: Node, since: float, moment: Moment) -> Reading | None
     return Reading(PowerState.UNKNOWN, "; ".join(one.detail for one in readings) or nobody)
 
 
-def _of_cloud(node: Node, answer: Answer[Any]) -> Reading:
+def _of_cloud(node: Node, answer: Answer[CloudInstance]) -> Reading:
     found = answer.result
     if answer.problem is not None and not answer.is_missing:
         return Reading(PowerState.UNKNOWN, f"the cloud did not answer: {answer.problem.message}")
