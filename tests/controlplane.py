@@ -125,7 +125,7 @@ class ControlPlane:
         self._components = tuple(components)
         self._extra_args = dict(extra_args or {})
         self._node_monitor = node_monitor or NodeMonitor()
-        self._ports = {component: ports.free() for component in ALL}
+        self.ports = {component: ports.free() for component in ALL}
         self._peer_port = ports.free()
         self._keeper: subprocess.Popen[bytes] | None = None
         self._running: dict[Component, subprocess.Popen[bytes]] = {}
@@ -133,7 +133,7 @@ class ControlPlane:
     @property
     def url(self) -> str:
         """Where the API server answers, with a certificate that `ca_file` vouches for."""
-        return f"https://127.0.0.1:{self._ports['kube-apiserver']}"
+        return f"https://127.0.0.1:{self.ports['kube-apiserver']}"
 
     def log_file(self, component: Component) -> Path:
         """What the component says, over all its restarts."""
@@ -200,7 +200,7 @@ class ControlPlane:
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
-        port = self._ports[component]
+        port = self.ports[component]
         eventually(f"free port {port} after {component}", lambda: ports.is_free(port))
 
     def restart_apiserver(self) -> None:
@@ -287,7 +287,7 @@ class ControlPlane:
         raise ControlPlaneError(f"{component} is {state}; the end of {log}:\n{tail}")
 
     def _is_ready(self, component: Component) -> bool:
-        port = self._ports[component]
+        port = self.ports[component]
         connection: http.client.HTTPConnection
         if component == "etcd":
             connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
@@ -341,9 +341,9 @@ class ControlPlane:
         self.kubeconfig.write_text(json.dumps(config, indent=2))
 
     def _arguments(self, component: Component) -> list[str]:
-        here, etcd = self.directory, f"http://127.0.0.1:{self._ports['etcd']}"
+        here, etcd = self.directory, f"http://127.0.0.1:{self.ports['etcd']}"
         served = [
-            f"--secure-port={self._ports[component]}",
+            f"--secure-port={self.ports[component]}",
             "--bind-address=127.0.0.1",
             f"--tls-cert-file={here}/server.crt",
             f"--tls-private-key-file={here}/server.key",
