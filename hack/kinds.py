@@ -12,8 +12,13 @@ The simulated scheduler looks at claims, volumes and classes as a real one does.
 with a provisioner gets a volume: at once, or, if the class waits for the first consumer, when its
 pod has been given a node, in whose zone it then lies. Nothing provides for classes without a
 provisioner, and a claim without any class waits until whoever writes it binds it. The pods of a
-StatefulSet get the claims of its templates, which stay when it goes. Nothing is attached, and no
-volume ends with its claim.
+StatefulSet get the claims of its templates, which stay when it goes. No volume ends with its claim.
+
+CSI volumes are attached to nodes with `volumes.kubernetes.io/controller-managed-attach-detach`,
+as those of simulated machines are, and a pod there starts only when its volumes are attached. They
+stay attached to a dead node as in Kubernetes: until its pods are gone and either the node has the
+out-of-service taint or 6 more minutes have passed. `kubectl get --raw /metrics` shows the counters
+of force deleted pods and forced detaches.
 unmoor itself reads claims, volumes and attachments as it does on a real cluster.
 """
 NOT_SERVED = """

@@ -31,6 +31,7 @@ from unmoor.app.price_books import Offer
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.settings import NAMESPACE
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.controller import Options
 from unmoor.runtime.informer import Informer
@@ -57,6 +58,12 @@ FORCED = (UNMOOR, "delete", "pods")
 """How pods go that a drain's deadline cuts off. They are told of: evictions end the others."""
 SCHEDULER = "default-scheduler"
 """From whom the events come that say why a pod finds no place."""
+SOURCES = {
+    "FailedAttachVolume": "attachdetach-controller",
+    "ForceDetached": "attachdetach-controller",
+    "TaintManagerEviction": "taint-eviction-controller",
+}
+"""From whom the other events come, by reason."""
 UNTOLD = ("Lease", "Event")
 """Writes of these are no news."""
 SAYS = {
@@ -89,6 +96,7 @@ class UpOptions(msgspec.Struct, frozen=True, kw_only=True):
     seed: int = 1
     has_controller: bool = True
     faults: tuple[str, ...] = ()
+    controller_manager: ControllerManagerOptions = ControllerManagerOptions()
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -163,6 +171,7 @@ class Sandbox:
             manners=FAITHFUL,
             epoch=self._machine_clock.now().wall - timedelta(seconds=PRELUDE_S),
         )
+        self._world.stage.options = options.controller_manager
         self._store = Store()
         self._narrator = Narrator(self._world.clock, options.offer.types_by_name, self._say)
         self._trouble = Trouble(
@@ -192,8 +201,13 @@ class Sandbox:
 
     async def _serve(self, file: KubeconfigFile) -> None:
         world = self._world
-        events = EventRecorder(world.api, world.clock, component=SCHEDULER)
-        world.stage.tell = lambda event: events.publish(event, world.clock.wall())
+        recorders = {
+            component: EventRecorder(world.api, world.clock, component=component)
+            for component in (SCHEDULER, *SOURCES.values())
+        }
+        world.stage.tell = lambda event: recorders[SOURCES.get(event.reason, SCHEDULER)].publish(
+            event, world.clock.wall()
+        )
         async with AsyncExitStack() as stack:
             face = await self._face(stack)
             await stack.enter_async_context(world)
@@ -203,7 +217,8 @@ class Sandbox:
                 self._store.subscribe(lambda _, old, new: self._narrator.see(old, new))
                 tasks.create_task(informer.run(WATCHED))
                 tasks.create_task(world.last())
-                tasks.create_task(events.run())
+                for recorder in recorders.values():
+                    tasks.create_task(recorder.run())
                 await self._play_prelude()
                 self._appear(face, file)
                 tasks.create_task(self._trouble.run())
@@ -219,6 +234,7 @@ class Sandbox:
             port=options.port,
             names=(*Settings().names, "127.0.0.1", "::1"),
             pace=options.speed,
+            metrics=self._world.stage.metrics,
         )
         face = HttpFace(self._world.server, after=self._heed, settings=settings)
         try:

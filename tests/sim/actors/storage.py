@@ -1,14 +1,89 @@
-"""Nodes with attachable volumes and the out-of-service taint, on any API server."""
+"""Nodes with attachable volumes and the out-of-service taint, on any API server.
+
+Also an API that records and fails requests, for the actors that deal with them.
+"""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any
+
+from tests.sim.actors.cluster import Cluster
+from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds, names
+from unmoor.model.base import JSON, Ref
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.ports import Api, ApiError
 from unmoor.sim import manifests
 from unmoor.sim.actors.actor import CONFLICT
 from unmoor.sim.actors.kubelet import HOLLOW
+from unmoor.sim.apiserver import Server
+from unmoor.sim.direct import DirectApi
 
 FOREVER_S = 1e7
+
+
+class RecordingApi(DirectApi):
+    """``failing``: status codes by (verb, kind). ``stalled``: kinds whose changes never arrive."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server)
+        self.requests: list[tuple[str, Ref]] = []
+        self.failing: dict[tuple[str, str], int] = {}
+        self.stalled: set[str] = set()
+
+    def names(self, verb: str, kind: str) -> list[str]:
+        """The objects of the requests that were let through, in order."""
+        return [ref.name for said, ref in self.requests if (said, ref.kind) == (verb, kind)]
+
+    def _record(self, verb: str, ref: Ref) -> Ref:
+        if code := self.failing.get((verb, ref.kind)):
+            raise ApiError(code, "Injected", "injected")
+        self.requests.append((verb, ref))
+        return ref
+
+    async def get(self, ref: Ref) -> JSON:
+        return await super().get(self._record("get", ref))
+
+    async def create(self, ref: Ref, body: JSON, **more: Any) -> JSON:
+        return await super().create(self._record("create", ref), body, **more)
+
+    async def patch(self, ref: Ref, body: Any, **more: Any) -> JSON:
+        return await super().patch(self._record("patch", ref), body, **more)
+
+    async def delete(self, ref: Ref, *args: Any, **more: Any) -> JSON:
+        return await super().delete(self._record("delete", ref), *args, **more)
+
+    async def watch(self, resource: Any, *args: Any, **more: Any) -> AsyncIterator[Any]:
+        async for event in super().watch(resource, *args, **more):
+            if resource.kind in self.stalled:
+                await asyncio.Event().wait()
+            yield event
+
+
+class RecordedCluster(Cluster):
+    """``options`` are the controller manager's; ``sent`` and ``events`` are what actors did."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(wrap=lambda *_: RecordingApi(self.server))
+        assert isinstance(self.stage.api, RecordingApi)
+        self.sent = self.stage.api
+        self.events: list[Publish] = []
+        self.stage.tell = self.events.append
+        self.stage.options = ControllerManagerOptions(**options)
+
+    def counted(self, metric: str) -> dict[str, int]:
+        """A counter by its last label, which is ``reason``."""
+        return {k.split('"')[-2]: n for k, n in self.stage.metrics.items() if k.startswith(metric)}
+
+    def attached_to(self) -> list[str]:
+        """The node of each VolumeAttachment."""
+        return sorted(one["spec"]["nodeName"] for one in self.server.list(kinds.ATTACHMENTS).items)
+
+    async def set_ready(self, node: str, status: str | None) -> None:
+        conditions = [{"type": "Ready", "status": status}] if status else None
+        await self.patch(kinds.NODES.ref(node), {"status": {"conditions": conditions}}, "status")
 
 
 async def add_node(api: Api, name: str, **labels: str) -> None:

@@ -13,6 +13,7 @@ import asyncio
 import hmac
 import secrets
 import ssl
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Self
 
@@ -67,6 +68,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """More names that the certificate is good for."""
     pace: float = 1.0
     """Seconds of the event loop in one of the clients', who must not suffer for its speed."""
+    metrics: Mapping[str, int] | None = None
+    """Live values by series, served at ``/metrics``."""
 
 
 class HttpFace:
@@ -201,6 +204,9 @@ class HttpFace:
         if parts[0] in HEALTH:
             return web.Response(text="ok")
         self._authenticate(request)
+        if parts[0] == "metrics" and self._settings.metrics is not None:
+            series = sorted(self._settings.metrics.items())
+            return web.Response(text="".join(f"{name} {value}\n" for name, value in series))
         return await self._front.answer(request, parts, _user(request))
 
     def _authenticate(self, request: web.Request) -> None:

@@ -1,0 +1,133 @@
+"""Attach-detach bookkeeping and texts, and the non-graceful decisions on arbitrary states."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from unmoor.model import names
+from unmoor.model.base import Condition, ObjectMeta, key_of
+from unmoor.model.node import Node, NodeSpec, NodeStatus
+from unmoor.model.pod import Pod, PodSpec, PodStatus
+from unmoor.model.taint import Taint
+from unmoor.policy.shutdown import attach_detach, pod_gc
+from unmoor.policy.shutdown.attach_detach import Attachable, Attached, Detach, decide
+from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
+from unmoor.sim.virtual import EPOCH
+
+VOLUME = Attachable("v", "driver", "handle")
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("", (True, None)),  # ASW-1
+        ("mount unmount", (False, None)),  # ASW-2
+        ("unmount", (False, None)),  # ASW-3
+        ("request mount unmount request", (False, 1)),  # ASW-5
+        ("request unreport", (True, 1)),  # ASW-6
+        ("request unreport desire", (True, None)),  # ASW-7
+        ("mount unmount request unreport", (False, 3)),  # ASW-8
+        ("unmount mount", (True, None)),
+    ],
+)
+def test_bookkeeping(steps: str, expected: tuple[bool, float | None]) -> None:
+    one = Attached(VOLUME)
+    for now, step in enumerate(steps.split(), start=1):
+        one = {
+            "mount": one.seen_on(Node(status=NodeStatus(volumes_in_use=(VOLUME.unique_name,)))),
+            "unmount": one.seen_on(Node()),
+            "request": one.undesired(now),
+            "unreport": one.unreported(),
+            "desire": one.desired(is_attached=True),
+        }[step]
+
+    assert (one.is_mounted, one.detach_requested_at) == expected
+
+
+def test_ad_15_exactly_six_minutes_are_not_a_timeout() -> None:
+    one, options = Attached(VOLUME).undesired(0), ControllerManagerOptions()
+
+    assert [decide(one, None, at, options) for at in (360, 360.001)] == ["wait", "timeout"]
+
+
+@pytest.mark.parametrize(
+    ("users", "text"),
+    [
+        ("", "exclusively attached to one node and can't be attached to another"),  # MA-1
+        ("ns1/pod2", "used by pod(s) pod2"),  # MA-2
+        ("ns2/pod2", "used by 1 pod(s) in different namespaces"),  # MA-3
+        ("ns2/pod2 ns1/pod3", "used by pod(s) pod3 and 1 pod(s) in different namespaces"),  # MA-4
+    ],
+)
+def test_multi_attach_messages(users: str, text: str) -> None:
+    said = attach_detach.multi_attach_message("volume-name", "ns1", [*map(key_of, users.split())])
+
+    assert said == f'Multi-Attach error for volume "volume-name" Volume is already {text}'
+
+
+@pytest.mark.parametrize("field", ["containerStatuses", "initContainerStatuses"])
+@pytest.mark.parametrize("state", ["running", "waiting", "terminated"])
+def test_a_terminating_pod_wants_its_volumes_while_a_container_runs(field: str, state: str) -> None:
+    body = {"metadata": {"deletionTimestamp": EPOCH}, "status": {field: [{"state": {state: {}}}]}}
+
+    assert attach_detach.wants_volumes(msgspec.convert(body, Pod)) is (state == "running")
+
+
+TAINTS = st.builds(Taint, key=st.just(names.OUT_OF_SERVICE), effect=st.text(max_size=2))
+READY = st.builds(Condition, st.just("Ready"), st.sampled_from(["True", "False", "Unknown", ""]))
+NODES = st.none() | st.builds(
+    Node,
+    spec=st.builds(NodeSpec, taints=st.just(()) | st.tuples(TAINTS)),
+    status=st.builds(NodeStatus, conditions=st.just(()) | st.tuples(READY)),
+)
+PODS = st.builds(
+    Pod,
+    metadata=st.builds(
+        ObjectMeta,
+        creation_timestamp=st.sampled_from([None, EPOCH]),
+        deletion_timestamp=st.sampled_from([None, EPOCH]),
+        deletion_grace_period_seconds=st.sampled_from([None, 0, -1, 30]),
+        finalizers=st.sampled_from([(), ("hold",)]),
+    ),
+    spec=st.just(PodSpec(node_name="n")),
+    status=st.builds(PodStatus, phase=st.sampled_from(["", "Running", "Failed", "Succeeded", "?"])),
+)
+OPTIONS = st.builds(
+    ControllerManagerOptions,
+    disable_force_detach_on_timeout=st.booleans(),
+    node_out_of_service_volume_detach=st.booleans(),
+)
+
+
+@given(NODES, st.floats(), OPTIONS)
+def test_a_mounted_volume_goes_only_by_taint_or_timeout(
+    node: Node | None, now: float, options: ControllerManagerOptions
+) -> None:
+    is_tainted = node and node.spec.taints and options.node_out_of_service_volume_detach
+    if decide(Attached(VOLUME).undesired(0), node, now, options) != Detach.WAIT and not is_tainted:
+        assert now > 360
+        assert not options.disable_force_detach_on_timeout
+        assert node is None or not node.is_ready
+
+
+@given(st.lists(PODS, max_size=5), NODES, st.integers(-1, 3), OPTIONS)
+def test_the_pod_gc_spares_live_pods(
+    pods: list[Pod], node: Node | None, threshold: int, options: ControllerManagerOptions
+) -> None:
+    chosen = pod_gc.over_threshold(pods, threshold)
+
+    assert all(pod.is_terminal for pod in chosen)
+    assert not chosen or sum(pod.is_terminal for pod in pods) - len(chosen) >= threshold > 0
+    for pod in pods:
+        if node and pod_gc.reason_for(pod, node, options):
+            assert (pod.is_deleting, node.is_ready, len(node.spec.taints)) == (True, False, 1)
+
+
+@given(st.sampled_from(["", "kubernetes.io/csi/"]), st.text("a^/"))
+def test_any_volume_name_is_read_back_or_left_alone(prefix: str, rest: str) -> None:
+    found = attach_detach.from_unique_name(prefix + rest)
+
+    assert found is None or found.unique_name == prefix + rest
