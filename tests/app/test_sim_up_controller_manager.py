@@ -8,7 +8,8 @@ import yaml
 from click.testing import CliRunner
 
 from tests.app import simulated
-from unmoor.app.cli.sim_up import _controller_manager, up
+from unmoor.app.cli import controller_manager
+from unmoor.app.cli.sim_up import up
 from unmoor.model.kinds import PODS
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.sim import manifests
@@ -16,7 +17,7 @@ from unmoor.sim import manifests
 
 def test_the_options_have_the_names_and_defaults_of_kubernetes() -> None:
     def parsed(*args: str) -> ControllerManagerOptions:
-        return _controller_manager(up.make_context("up", list(args)).params)
+        return controller_manager.take(up.make_context("up", list(args)).params)
 
     assert parsed() == ControllerManagerOptions()
     assert parsed(

@@ -49,6 +49,7 @@ TAINTED = {
 DEAD = (*TAINTED, "stuck", "timeout", "orphan")
 CASES = (*DEAD, "healthy")
 DELETED = ("no-schedule-deleted", "tolerating-deleted", "stuck", "healthy")
+POLL_S = 1.0
 THRESHOLD = 20
 STILL_ATTACHED_S = 330.0
 PATIENCE_S = 180
@@ -152,11 +153,10 @@ async def real(plane: ControlPlane, expected: JSON) -> JSON:
         kubelets = HollowKubelets(stage, {})
         cast = tasks.create_task(stage.run([kubelets, Attacher(stage)]))
         async for checkpoint, _ in scenario(kubelets):
-            for _ in range(PATIENCE_S):
-                seen[checkpoint] = objects(stage.store)
-                if seen[checkpoint] == expected[checkpoint]:
-                    break
-                await clock.sleep(1)
+            deadline = clock.now().after(PATIENCE_S)
+            while objects(stage.store) != expected[checkpoint] and clock.now().mono < deadline:
+                await clock.sleep(POLL_S)
+            seen[checkpoint] = objects(stage.store)
             is_same = seen[checkpoint] == expected[checkpoint]
             sys.stderr.write(f"{clock.now().wall:%X} {checkpoint}: same={is_same}\n")
         cast.cancel()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unmoor.app.cli import controller_manager
 from unmoor.app.cli.command import (
     Command,
     FiniteRange,
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
     from unmoor.app.manifests import Notes, Objects
     from unmoor.app.narrator import Line
     from unmoor.app.sandbox import Ended, Show, Started
-    from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 
 PORT = 17443
 KUBECONFIG = "unmoor-sim.kubeconfig"
@@ -114,26 +114,7 @@ EXAMPLES = (
 @click.option(
     "--seed", type=int, default=1, show_default=True, help="Draws names, delays and faults."
 )
-@click.option(
-    "--disable-force-detach-on-timeout",
-    is_flag=True,
-    help="As in kube-controller-manager: a volume that an unhealthy node has not unmounted after "
-    "6 minutes stays attached, until the node gets the out-of-service taint.",
-)
-@click.option(
-    "--terminated-pod-gc-threshold",
-    type=int,
-    default=12_500,
-    show_default=True,
-    help="As in kube-controller-manager: how many terminated pods are kept. 0 or less keeps all.",
-)
-@click.option(
-    "--feature-gates",
-    default="",
-    metavar="NAME=BOOL",
-    help="NodeOutOfServiceVolumeDetach=false: the out-of-service taint forces no pod deletion and "
-    "no detach.",
-)
+@controller_manager.options
 @price_options
 @click.option("-q", "--quiet", is_flag=True, help="Print nothing but errors.")
 @output_option
@@ -176,11 +157,10 @@ def up(
         objects=_with_instances(objects, cluster),
         notes=notes,
         offer=offer,
-        controller_manager=_controller_manager(chosen),
+        controller_manager=controller_manager.take(chosen),
         has_controller=not chosen.pop("no_controller"),
         **chosen,
     )
-
     show = _Quiet() if quiet else _show(output, _given(prices, keeps_rest=keeps_rest))
     if len(objects) >= MANY and not quiet:
         click.echo(f"unmoor: loading {len(objects):,} objects", err=True)
@@ -198,25 +178,6 @@ def up(
 
     with kubeconfig_file.claimed(kubeconfig) as file:
         paced.run(until_stopped(file))
-
-
-def _controller_manager(chosen: dict[str, Any]) -> ControllerManagerOptions:
-    """Take the controller manager's options out of ``chosen``."""
-    from unmoor.policy.shutdown import controller_manager  # noqa: PLC0415
-
-    gate, is_on = controller_manager.OUT_OF_SERVICE_GATE, True
-    for pair in filter(None, chosen.pop("feature_gates").split(",")):
-        name, _, value = (part.strip() for part in pair.partition("="))
-        if name != gate or value.lower() not in {"true", "false"}:
-            raise click.BadParameter(
-                f"{pair!r}: write {gate}=true or {gate}=false", param_hint="--feature-gates"
-            )
-        is_on = value.lower() == "true"
-    return controller_manager.ControllerManagerOptions(
-        terminated_pod_gc_threshold=chosen.pop("terminated_pod_gc_threshold"),
-        disable_force_detach_on_timeout=chosen.pop("disable_force_detach_on_timeout"),
-        node_out_of_service_volume_detach=is_on,
-    )
 
 
 def _objects(load: tuple[Path, ...], notes: Notes, *, is_empty: bool) -> Objects:

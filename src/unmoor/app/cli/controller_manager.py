@@ -1,0 +1,64 @@
+"""The command-line options of the simulated cluster's controller manager.
+
+Must not: import the model before a command runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+if TYPE_CHECKING:
+    from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
+
+_OPTIONS = (
+    click.option(
+        "--disable-force-detach-on-timeout",
+        is_flag=True,
+        help="As in kube-controller-manager: a volume that an unhealthy node has not unmounted "
+        "after 6 minutes stays attached, until the node gets the out-of-service taint.",
+    ),
+    click.option(
+        "--terminated-pod-gc-threshold",
+        type=int,
+        default=12_500,
+        show_default=True,
+        help="As in kube-controller-manager: how many terminated pods are kept. "
+        "0 or less keeps all.",
+    ),
+    click.option(
+        "--feature-gates",
+        default="",
+        metavar="NAME=BOOL",
+        help="NodeOutOfServiceVolumeDetach=false: the out-of-service taint forces no pod deletion "
+        "and no detach.",
+    ),
+)
+
+
+def options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options to a command."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def take(chosen: dict[str, Any]) -> ControllerManagerOptions:
+    """Take the controller manager's options out of ``chosen``."""
+    from unmoor.policy.shutdown import controller_manager  # noqa: PLC0415
+
+    gate, is_on = controller_manager.OUT_OF_SERVICE_GATE, True
+    for pair in filter(None, chosen.pop("feature_gates").split(",")):
+        name, _, value = (part.strip() for part in pair.partition("="))
+        if name != gate or value.lower() not in {"true", "false"}:
+            raise click.BadParameter(
+                f"{pair!r}: write {gate}=true or {gate}=false", param_hint="--feature-gates"
+            )
+        is_on = value.lower() == "true"
+    return controller_manager.ControllerManagerOptions(
+        terminated_pod_gc_threshold=chosen.pop("terminated_pod_gc_threshold"),
+        disable_force_detach_on_timeout=chosen.pop("disable_force_detach_on_timeout"),
+        node_out_of_service_volume_detach=is_on,
+    )
