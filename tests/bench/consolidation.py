@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import engine, zone
+from tests.bench import agent, engine, zone
 from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
 
 CLUSTERS = (100, 300, 1_000)
@@ -226,6 +226,7 @@ def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
 
 BENCHMARKS = (
     *engine.BENCHMARKS,
+    agent.BENCHMARK,
     Benchmark(
         "consolidation",
         "A look of all methods",

@@ -1,6 +1,6 @@
 """How do we speak to the node?
 
-So far: what systemd is told of our own process. What a node's shutdown needs comes here.
+systemd-logind over D-Bus, its drop-ins, the agent's state file, and notifications to systemd.
 
 May import: runtime and below.
 Must not: know any other adapter, decide anything.

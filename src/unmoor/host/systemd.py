@@ -43,6 +43,10 @@ class Notifier:
         """Say that the stop has begun."""
         return self._send("STOPPING=1")
 
+    def extend_timeout(self, more_s: float) -> bool:
+        """Ask not to be killed for a slow start or stop within the next ``more_s`` seconds."""
+        return self._send(f"EXTEND_TIMEOUT_USEC={int(more_s * 1e6)}")
+
     def status(self, text: str) -> bool:
         """Say in one line what we are doing."""
         return self._send("STATUS=" + " ".join(text.split())[:STATUS_LIMIT_CHARS])

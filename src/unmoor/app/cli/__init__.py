@@ -28,6 +28,7 @@ COMMANDS = {
     "drain": "Drain nodes of any cluster, under their disruption budgets.",
     "rescue": "Free the pods and volumes of a node that is powered off.",
     "apply": "Carry out a saved plan, checking each command first.",
+    "agent": "On a node: stop its pods in order before it shuts down.",
     "sim": "Play nodes and machines that do not exist.",
     "demo": "Watch nodes being taken out of service, in under a minute.",
     "swarm": "Rehearse random clusters and faults in virtual time.",

@@ -115,6 +115,15 @@ def cluster_options(function: F) -> F:
     )(function)
 
 
+def log_options(function: F) -> F:
+    """Add ``--log-level`` and ``--log-format``."""
+    function = click.option(
+        "--log-format", type=click.Choice(["json", "text"]), default="json", show_default=True
+    )(function)
+    levels = click.Choice(["debug", "info", "warning", "error"])
+    return click.option("--log-level", type=levels, default="info", show_default=True)(function)
+
+
 def fencing_option(function: F) -> F:
     """Add ``--fencing``; the parameter is the loaded plug-in, or None."""
     return click.option(

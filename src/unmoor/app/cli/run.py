@@ -9,6 +9,7 @@ import asyncio
 import os
 import re
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -18,6 +19,7 @@ from unmoor.app.cli.command import (
     Failure,
     cluster_options,
     fencing_option,
+    log_options,
     output_option,
     price_options,
     print_json,
@@ -27,6 +29,7 @@ from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
     from unmoor.app.price_books import Offer
+    from unmoor.app.web import Bound
 
 PORT = click.IntRange(0, 65535)
 PLACEHOLDER = "CHANGE-ME"
@@ -35,7 +38,7 @@ PLACEHOLDER = "CHANGE-ME"
 OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
 
 
-def _object_name(_context: click.Context, _option: click.Parameter, given: str) -> str:
+def object_name(_context: click.Context, _option: click.Parameter, given: str) -> str:
     """Refuse at once what no object can be called: it would be waited for in vain."""
     if not OBJECT_NAME.fullmatch(given):
         raise click.BadParameter(f"{given!r} is no name: use a-z, 0-9, '-' and '.'")
@@ -84,14 +87,14 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
 @click.option(
     "--namespace",
     default=NAMESPACE,
-    callback=_object_name,
+    callback=object_name,
     show_default=True,
     help="Where the settings and the lease are.",
 )
 @click.option(
     "--settings-name",
     default=CONFIG_MAP_NAME,
-    callback=_object_name,
+    callback=object_name,
     show_default=True,
     metavar="NAME",
     help="The ConfigMap with the settings.",
@@ -122,15 +125,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
     show_default=True,
     help="Serves /healthz and /readyz. 0: a free port, which is printed.",
 )
-@click.option(
-    "--log-level",
-    type=click.Choice(["debug", "info", "warning", "error"]),
-    default="info",
-    show_default=True,
-)
-@click.option(
-    "--log-format", type=click.Choice(["json", "text"]), default="json", show_default=True
-)
+@log_options
 @click.option(
     "--no-leader-election",
     is_flag=True,
@@ -160,17 +155,18 @@ def run(output: str, log_level: str, log_format: str, **chosen: Any) -> None:
         identity=chosen.pop("identity") or _identity(),
         **chosen,
     )
-
-    def tell(bound: web.Bound) -> None:
-        if output == "json":
-            print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port})
-        else:
-            click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}")
-
     try:
-        asyncio.run(stopping.until_stopped(process.run(options, tell)))
+        asyncio.run(stopping.until_stopped(process.run(options, partial(print_ports, output))))
     except web.PortTaken as error:
         raise Failure(str(error)) from None
+
+
+def print_ports(output: str, bound: Bound) -> None:
+    """Say on stdout which ports are served."""
+    if output == "json":
+        print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port})
+    else:
+        click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}")
 
 
 def _offer(cloud: str, prices: str, *, keeps_rest: bool) -> tuple[Offer | None, str]:

@@ -1,0 +1,191 @@
+"""How do we speak to systemd-logind? The port ``Logind`` over D-Bus.
+
+Any local user can address a signal to our connection, whatever our match rules say. So a signal
+counts only if it comes from the connection that owns logind's name.
+
+Must not: retry (``lifecycle.shutdown.inhibitor`` does), or leak a descriptor, which may be a lock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from signal import SIGHUP
+from typing import Any
+
+from dbus_fast import BusType, Message, MessageType
+from dbus_fast.aio import MessageBus
+
+from unmoor.host.drop_ins import DropIns
+from unmoor.runtime.shutdown_ports import LogindError
+
+WHO = "unmoor"
+WHY = "Pods need time to stop before the node shuts down"
+_LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
+_PROPERTIES = (*_LOGIND[:2], "org.freedesktop.DBus.Properties")
+_BUS = ("org.freedesktop.DBus", "/org/freedesktop/DBus", "org.freedesktop.DBus")
+_SYSTEMD = (
+    "org.freedesktop.systemd1",
+    "/org/freedesktop/systemd1",
+    "org.freedesktop.systemd1.Manager",
+)
+_MATCH = "type='signal',sender='{}',path='{}',interface='{}',member='{}'"
+_END = object()
+
+
+class _Connection:
+    """``owner``: logind's unique name. ``descriptors``: received in replies and not yet taken."""
+
+    def __init__(self, bus: MessageBus) -> None:
+        self.bus = bus
+        self.owner = ""
+        self.signals: asyncio.Queue[object] = asyncio.Queue()
+        self.descriptors: list[int] = []
+        self._is_closed = False
+        bus.add_message_handler(self._receive)
+        self._watcher = asyncio.create_task(self._close_when_lost())
+
+    def close(self) -> None:
+        self._is_closed = True
+        self.bus.disconnect()
+        self.signals.put_nowait(_END)
+        while self.descriptors:
+            os.close(self.descriptors.pop())
+
+    async def _close_when_lost(self) -> None:
+        with suppress(Exception):  # whatever has broken the connection
+            await self.bus.wait_for_disconnect()  # type: ignore[no-untyped-call]
+        self.close()
+
+    def _receive(self, message: Message) -> None:
+        if message.message_type is MessageType.METHOD_RETURN and not self._is_closed:
+            self.descriptors += message.unix_fds
+            return
+        for descriptor in message.unix_fds:
+            os.close(descriptor)
+        if message.message_type is not MessageType.SIGNAL or not self.owner:
+            return
+        origin = (message.sender, message.path, message.interface, message.member)
+        if origin == (self.owner, *_LOGIND[1:], "PrepareForShutdown"):
+            self.signals.put_nowait(message.body[0] if message.signature == "b" else message.body)
+        elif origin == (*_BUS, "NameOwnerChanged") and message.body[1] == self.owner:
+            self.signals.put_nowait(_END)  # its successor may have another limit and state
+
+    async def stream(self) -> AsyncIterator[object]:
+        while (value := await self.signals.get()) is not _END:
+            yield value
+
+
+class DbusLogind:
+    """A client of the node's logind. Coroutines raise LogindError; callers bound the time."""
+
+    def __init__(self, drop_ins: DropIns, address: str | None = None) -> None:
+        """``address``: of the bus; by default ``DBUS_SYSTEM_BUS_ADDRESS``, else the system's."""
+        self._drop_ins, self._address = drop_ins, address
+        self._connection: _Connection | None = None
+
+    async def connect(self) -> None:
+        """Open a new connection."""
+        self.disconnect()
+        try:
+            bus = await MessageBus(self._address, BusType.SYSTEM, negotiate_unix_fd=True).connect()
+        except Exception as error:
+            raise LogindError(
+                f"cannot connect to the system bus: {error}; start dbus, or set "
+                "DBUS_SYSTEM_BUS_ADDRESS"
+            ) from error
+        self._connection = _Connection(bus)
+
+    def disconnect(self) -> None:
+        """Close the connection, if there is one. Locks stay held."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    async def subscribe(self) -> AsyncIterator[object]:
+        """A bool for each signal, a list for a malformed one; ends with the bus or with logind."""
+        connection = self._connected()
+        owners = _MATCH.format(*_BUS, "NameOwnerChanged") + f",arg0='{_LOGIND[0]}'"
+        await self._call(_BUS, "AddMatch", owners)
+        # The bus starts logind for this call if it does not run yet.
+        pong = await self._call((*_LOGIND[:2], "org.freedesktop.DBus.Peer"), "Ping")
+        connection.owner = pong.sender or ""
+        await self._call(_BUS, "AddMatch", _MATCH.format(*_LOGIND, "PrepareForShutdown"))
+        owner = await self._call(_BUS, "GetNameOwner", _LOGIND[0], returns="s")
+        if owner.body[0] != connection.owner:
+            raise LogindError("logind was restarted during the subscription")
+        return connection.stream()
+
+    async def delay_limit_s(self) -> float:
+        """``InhibitDelayMaxUSec``, in seconds."""
+        return int(await self._property("InhibitDelayMaxUSec", "t")) / 1e6
+
+    async def is_preparing(self) -> bool:
+        """``PreparingForShutdown``."""
+        return bool(await self._property("PreparingForShutdown", "b"))
+
+    async def override(self, limit_s: int) -> None:
+        """Write our drop-in; the error names a later one that would make it useless."""
+        if conflict := self._drop_ins.conflict(limit_s):
+            raise LogindError(conflict)
+        try:
+            await asyncio.to_thread(self._drop_ins.write, limit_s)
+        except OSError as error:
+            raise LogindError(
+                f"{self._drop_ins.ours}: {error.strerror}; make it writable, or set "
+                f"InhibitDelayMaxSec={limit_s} in logind's configuration yourself"
+            ) from error
+
+    async def reload(self) -> None:
+        """Have systemd send SIGHUP to logind."""
+        await self._call(_SYSTEMD, "KillUnit", "systemd-logind.service", "all", int(SIGHUP))
+
+    async def inhibit(self) -> int:
+        """Take a delay lock and return its file descriptor."""
+        received = self._connected().descriptors
+        reply = await self._call(_LOGIND, "Inhibit", "shutdown", WHO, WHY, "delay", returns="h")
+        lock = dict(enumerate(reply.unix_fds)).get(reply.body[0], -1)
+        if lock not in received:
+            raise LogindError("Inhibit: the reply has no file descriptor")
+        received.remove(lock)
+        os.set_inheritable(lock, False)  # a credential plugin must not hold it
+        return lock
+
+    def release(self, lock: int) -> None:
+        """Close a lock."""
+        os.close(lock)
+
+    async def lock_holders(self) -> list[str]:
+        """The names of those who delay a shutdown, as ``systemd-inhibit --list`` shows them."""
+        reply = await self._call(_LOGIND, "ListInhibitors", returns="a(ssssuu)")
+        locks = reply.body[0]
+        return [who for what, who, _, mode, *_ in locks if "shutdown" in what and mode == "delay"]
+
+    def _connected(self) -> _Connection:
+        if self._connection is None or not self._connection.bus.connected:
+            raise LogindError("not connected to the system bus")
+        return self._connection
+
+    async def _property(self, name: str, signature: str) -> Any:
+        (variant,) = (await self._call(_PROPERTIES, "Get", _LOGIND[2], name, returns="v")).body
+        if variant.signature != signature:
+            raise LogindError(f"{name} has D-Bus type {variant.signature!r}, not {signature!r}")
+        return variant.value
+
+    async def _call(
+        self, target: tuple[str, str, str], member: str, *body: str | int, returns: str = ""
+    ) -> Message:
+        bus, called = self._connected().bus, f"{target[0]}: {member}{list(body)}"
+        signature = "".join("s" if isinstance(one, str) else "i" for one in body)
+        try:
+            reply = await bus.call(Message(*target, member, signature=signature, body=list(body)))
+            is_error = reply.message_type is MessageType.ERROR
+        except Exception as error:
+            raise LogindError(f"{called}: the connection was lost ({error!r})") from error
+        if is_error:
+            raise LogindError(": ".join(map(str, (called, reply.error_name, *reply.body[:1]))))
+        if reply.signature != returns:
+            raise LogindError(f"{called} returned D-Bus type {reply.signature!r}, not {returns!r}")
+        return reply

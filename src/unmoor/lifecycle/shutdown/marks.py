@@ -1,0 +1,81 @@
+"""What does an agent beside a kubelet write to its Node? A cordon, a taint and a condition (R72).
+
+Each function returns the next strategic merge patch, or None when the Node is as it should be.
+
+Must not: write the Ready condition, which is the kubelet's, or remove another's cordon (R27).
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from unmoor.lifecycle.effects import Patch, cordon, describe, patch_as_seen
+from unmoor.model import names, taint
+from unmoor.model.base import JSON, condition_of
+from unmoor.model.moment import rfc3339
+from unmoor.model.node import Node
+from unmoor.policy.shutdown import status
+
+CLAIM = "shutdown"
+CONDITION = "ShuttingDown"
+TAINT = taint.Taint(key=names.SHUTTING_DOWN, effect=taint.NO_SCHEDULE)
+"""Keeps out the DaemonSet pods that tolerate a cordon. NoExecute would ignore the phases."""
+
+
+def announce(node: Node, now: datetime) -> Patch | None:
+    """First cordon and taint together, then the condition."""
+    if not taint.has(node.spec.taints, TAINT):
+        body = cordon(node, claim=CLAIM).body
+        body["spec"]["taints"] = list(msgspec.to_builtins((*node.spec.taints, TAINT)))
+        return patch_as_seen(node, body)
+    said = condition_of(node.status.conditions, CONDITION)
+    if said is not None and said.is_true:
+        return None
+    condition = {
+        "status": "True",
+        "reason": status.REJECTED_REASON,
+        "message": status.NOT_READY_MESSAGE,
+        "lastHeartbeatTime": rfc3339(now),
+        "lastTransitionTime": rfc3339(now),
+    }
+    return _with_condition(node, condition)
+
+
+def withdraw(node: Node) -> Patch | None:
+    """Remove the marks. A command or a deletion that has begun meanwhile inherits the cordon."""
+    if _is_claimed(node) or taint.has(node.spec.taints, TAINT):
+        left = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
+        body: JSON = {"spec": {"taints": left or None}}
+        if _is_claimed(node):
+            heir = node.disruption or ("termination" if node.is_deleting else None)
+            body["metadata"] = {"annotations": {names.CORDONED: heir}}
+            if heir is None:
+                body["spec"]["unschedulable"] = None
+        return patch_as_seen(node, body)
+    if condition_of(node.status.conditions, CONDITION) is None:
+        return None
+    return _with_condition(node, {"$patch": "delete"})
+
+
+def maintain(node: Node, published: str | None) -> Patch | None:
+    """Keep the settings published (None: remove them), and give up a cordon that was lifted.
+
+    Whoever cordons the node after that is a person.
+    """
+    changes: dict[str, str | None] = {}
+    if node.metadata.annotations.get(names.SHUTDOWN_CONFIG) != published:
+        changes[names.SHUTDOWN_CONFIG] = published
+    if _is_claimed(node) and not node.is_cordoned:
+        changes[names.CORDONED] = None
+    return describe(node, annotations=changes) if changes else None
+
+
+def _is_claimed(node: Node) -> bool:
+    return node.metadata.annotations.get(names.CORDONED) == CLAIM
+
+
+def _with_condition(node: Node, fields: JSON) -> Patch:
+    body = {"status": {"conditions": [{"type": CONDITION, **fields}]}}
+    return patch_as_seen(node, body, subresource="status")

@@ -1,0 +1,124 @@
+"""How soon does the node agent act, and what does it cost while nothing happens?"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from statistics import median
+from typing import Any
+
+from tests.bench.gauges import Stopwatch, cpu_s, memory_mb
+from tests.bench.measuring import Benchmark, Figure, Size
+from tests.host.agents import Machine, embedded_machine
+from tests.host.rig import until
+from unmoor.app.agent.process import AgentTelemetry
+from unmoor.app.cluster import connected
+from unmoor.host.state_file import StateFile
+from unmoor.model.kinds import PODS
+from unmoor.model.pod import Pod
+from unmoor.policy.shutdown.config import Config
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import Change
+from unmoor.runtime.shutdown_api import ApiNode
+from unmoor.runtime.shutdown_driver import ShutdownDriver
+from unmoor.runtime.shutdown_ports import ShutdownPorts
+
+COUNT, ROUNDS = 250, 3
+
+
+class TimedKiller:
+    """Notes when each pod is handed to the real port."""
+
+    def __init__(self, node: ApiNode) -> None:
+        self.node = node
+        self.times: list[float] = []
+
+    async def kill(self, pod: Pod, grace_s: int) -> None:
+        self.times.append(time.perf_counter())
+        await self.node.kill(pod, grace_s)
+
+
+async def reboot(machine: Machine) -> list[float]:
+    """Seconds from the request until each pod's deletion is accepted."""
+    since = (await machine.api.list(PODS, limit=1)).resource_version
+    watch, times = Stopwatch(), []
+    await machine.rig.request_reboot()
+    async with asyncio.timeout(60):
+        async for event in machine.api.watch(PODS, since=since):
+            if isinstance(event, Change) and event.object.is_deleting:
+                times.append(watch.wall_s)
+            if len(times) == COUNT:
+                break
+    return times
+
+
+async def at_the_port(machine: Machine, _size: Size) -> dict[str, float]:
+    clock, telemetry, rig = SystemClock(), AgentTelemetry(), machine.rig
+    async with connected(f"{rig.root}/kubeconfig", "", clock) as api, asyncio.TaskGroup() as tasks:
+        node = ApiNode(api, clock, "a", log=telemetry.log)
+        killer = TimedKiller(node)
+        ports = ShutdownPorts(
+            logind=rig.client(),
+            killer=killer,
+            node=node,
+            store=StateFile(rig.root),
+            telemetry=telemetry,
+            clock=clock,
+        )
+        task = tasks.create_task(node.run(ShutdownDriver(Config(period_s=60), ports), lambda: 0.5))
+        await until(machine.settings)
+        began = time.perf_counter()
+        await reboot(machine)
+        task.cancel()
+    return {"kill_s": killer.times[0] - began, "spread_s": killer.times[-1] - killer.times[0]}
+
+
+async def as_a_process(machine: Machine, size: Size) -> dict[str, float]:
+    watch = Stopwatch()
+    pid = (await machine.start()).pid
+    found = {"start_s": watch.wall_s, "start_cpu_s": cpu_s(pid)}
+    await until(machine.settings)
+    before_s, idle_s = cpu_s(pid), size.seconds / ROUNDS
+    await asyncio.sleep(idle_s)
+    found |= {"idle": (cpu_s(pid) - before_s) / idle_s, "mb": memory_mb("VmRSS", str(pid))}
+    times = await reboot(machine)
+    return found | {"first_s": times[0], "last_s": times[-1]}
+
+
+async def one_round(size: Size) -> dict[str, float]:
+    found: dict[str, float] = {}
+    for measure in (at_the_port, as_a_process):
+        async with embedded_machine() as machine:
+            for number in range(COUNT):
+                await machine.add_pod(f"web-{number}")
+            found |= await measure(machine, size)
+    return found
+
+
+def run(size: Size) -> dict[str, Any]:
+    rounds = [asyncio.run(one_round(size)) for _ in range(ROUNDS)]
+    return {name: median(one[name] for one in rounds) for name in rounds[0]}
+
+
+def read(raw: dict[str, Any]) -> Iterator[Figure]:
+    yield Figure("from the signal to the first kill", raw["kill_s"] * 1e3, "ms", goal=100.0)
+    yield Figure("spread of one phase's kills", raw["spread_s"] * 1e3, "ms", goal=50.0)
+    yield Figure("until the server has the first deletion", raw["first_s"] * 1e3, "ms")
+    yield Figure("until it has all 250", raw["last_s"] * 1e3, "ms")
+    yield Figure("idle memory", raw["mb"] * 1e6 / 2**20, "MiB", goal=60.0)
+    yield Figure("idle processor use", raw["idle"] * 100, "%", goal=0.1)
+    yield Figure("start: lock held and pods listed", raw["start_s"], "s", goal=1.0)
+    yield Figure("start: processor time", raw["start_cpu_s"], "s")
+
+
+BENCHMARK = Benchmark(
+    "agent",
+    "The node agent",
+    "250 small pods in one phase, a real systemd-logind, and the embedded API server over TLS. "
+    "Times count from the reboot request, just before the signal. A kill counts when it is handed "
+    "to the kill port, inside the benchmark's process; the other figures are of `unmoor agent` as "
+    "a process. Medians of three runs.",
+    run,
+    read,
+)

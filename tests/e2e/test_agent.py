@@ -1,0 +1,252 @@
+"""The agent's process and its D-Bus client on a real systemd-logind."""
+
+import json
+import socket
+import subprocess
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from tests.contract.logind import CASES, Host
+from tests.controlplane import ControlPlane
+from tests.host.agents import UNMOOR, Machine, embedded_machine, machine_in
+from tests.host.rig import LOGIN, real_logind, until
+from tests.tools import require
+from unmoor.app.cluster import connected
+from unmoor.host.drop_ins import DropIns
+from unmoor.host.files import write_atomically
+from unmoor.model import names
+from unmoor.model.kinds import EVENTS, PODS
+from unmoor.runtime.clock import SystemClock
+
+DEPLOY = Path(__file__).parents[2] / "deploy"
+STATE = "var/lib/unmoor/graceful_node_shutdown_state"
+
+
+async def populate(machine: Machine) -> None:
+    volumes = [{"name": "data", "emptyDir": {}}]
+    await machine.add_pod("web", terminationGracePeriodSeconds=600, volumes=volumes)
+    await machine.add_pod("dns", priorityClassName=names.SYSTEM_NODE_CRITICAL)
+
+
+@pytest.fixture
+async def machine() -> AsyncIterator[Machine]:
+    async with embedded_machine() as made:
+        await populate(made)
+        yield made
+
+
+async def phases_hold_the_reboot(machine: Machine) -> None:
+    for name in ("web", "dns"):
+        await until(machine.terminating)
+        assert not await machine.rig.is_going_down()
+        await machine.finish(name)
+    await until(machine.rig.is_going_down)
+
+
+@pytest.mark.parametrize("case", CASES)
+async def test_the_real_logind_keeps_the_contract(case: Callable[[Host], Awaitable[None]]) -> None:
+    async with real_logind() as rig:
+        await case(rig)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        *("1min 30s", " 1.5 h ", "2m3", ".5", "250ms", "infinity", "0", "1\\\n# note\nmin"),
+        *("", "-1", "3 apples", "1.2.3", "30 # note", "8\n[Other]\nInhibitDelayMaxSec=9"),
+    ],
+)
+async def test_we_read_drop_ins_as_logind_does(value: str) -> None:
+    async with real_logind() as rig:
+        for path, text in (
+            ("etc/systemd/logind.conf.d/a.conf", "77"),
+            ("run/systemd/logind.conf.d/a.conf", "66"),
+            ("run/systemd/logind.conf.d/b.conf", value),
+        ):
+            write_atomically(rig.root / path, f"[Login]\nInhibitDelayMaxSec={text}\n".encode())
+        await rig.restart_logind()
+
+        assert DropIns(rig.root).assignments()[-1].limit_s == await rig.limit_s()
+
+
+async def test_a_reboot_is_held_even_after_sigterm_and_the_next_boot_cleans_up(
+    machine: Machine,
+) -> None:
+    rig = machine.rig
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as systemd:
+        systemd.bind(f"{rig.root}/notify")
+        agent = await machine.start()
+        assert (await rig.locks(), await rig.limit_s()) == ([("shutdown", "unmoor", "delay")], 300)
+        await rig.request_reboot()
+        await until(machine.is_marked)
+        agent.terminate()
+        await machine.logged("finishing the shutdown")
+        await phases_hold_the_reboot(machine)
+        assert await agent.wait() == 0
+        assert [systemd.recv(999).decode() for _ in range(5)] == [
+            *("READY=1", "STATUS=lock held", "STATUS=terminating pods"),
+            *("STOPPING=1", "EXTEND_TIMEOUT_USEC=305000000"),
+        ]
+    await rig.restart_bus()
+    await machine.start()
+    await until(machine.is_unmarked)
+    start_s, end_s = await machine.gauges()
+    assert 0 < start_s <= end_s
+
+
+@pytest.mark.parametrize("when", ["inside a phase", "between phases"])
+async def test_a_limit_that_is_too_short_passes_and_a_cancel_spares_the_rest(
+    machine: Machine, when: str
+) -> None:
+    rig = machine.rig
+    await machine.start()
+    await rig.set_limit(0.1)
+    await rig.request_reboot()
+    await until(rig.is_going_down)
+    assert (await until(machine.terminating), await rig.count_locks()) == (["web"], 1)
+    await until(machine.is_marked)
+    if when == "between phases":  # its containers have stopped, its volume is still mounted
+        stopped = {"status": {"phase": "Failed"}}
+        await machine.api.patch(PODS.ref("web", "default"), stopped, subresource="status")
+        await machine.gauges()
+    await rig.cancel()
+    await until(machine.is_unmarked)
+    await machine.finish("web")
+    await machine.logged("lock held", 2)
+    assert all(await machine.gauges())
+    assert await machine.terminating() == []
+    await rig.request_reboot()
+    await machine.finish("dns")
+
+
+@pytest.mark.parametrize("restart", ["restart_bus", "restart_logind"])
+async def test_after_a_restart_in_the_middle_the_next_reboot_is_held(
+    machine: Machine, restart: str
+) -> None:
+    await machine.start()
+    await machine.rig.request_reboot()
+    await until(machine.is_marked)
+    await getattr(machine.rig, restart)()
+    assert await machine.rig.count_locks() >= 1
+    await until(machine.is_unmarked)  # the new logind knows of no shutdown
+    await machine.logged("lock held", 2)
+    await machine.rig.request_reboot()
+    await until(machine.is_marked)
+    await phases_hold_the_reboot(machine)
+
+
+async def test_an_agent_that_is_killed_in_the_middle_resumes(machine: Machine) -> None:
+    agent = await machine.start()
+    await machine.rig.request_reboot()
+    await until(machine.is_marked)
+    await until((machine.rig.root / STATE).exists)
+    start_s, _ = await machine.gauges()
+    agent.kill()
+    await until(machine.rig.is_going_down)
+    await machine.start()
+
+    assert await machine.gauges() == [start_s, 0]
+    await machine.finish("web")
+    await machine.finish("dns")
+    await machine.logged("phases finished")
+    assert await machine.is_marked()
+
+
+async def test_a_conflicting_drop_in_is_named_until_it_is_removed(machine: Machine) -> None:
+    await machine.rig.set_limit(30)
+    conflict = "zz-test.conf sets InhibitDelayMaxSec to 30s"
+    code, text = await machine.run("--check-config", "--own-pod=default/dns")
+    assert code == 1
+    for words in (
+        "The phases need 300s; logind's InhibitDelayMaxSec is 30s.",
+        "zz-test.conf: 30s (wins)",
+        "pod/default/web asks for 600s and gets 200s",
+        "pod/default/web may be cut off",
+        "pod/default/dns is not stopped",
+    ):
+        assert words in text
+    await machine.start(readyz=conflict)
+    assert conflict in (await until(machine.settings)).error
+    assert await machine.rig.locks() == []
+    (machine.rig.drop_ins / "zz-test.conf").unlink()
+    await until(machine.rig.locks)
+
+
+async def test_the_kubelets_own_manager_is_noticed(machine: Machine) -> None:
+    await machine.start()
+    await machine.rig.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
+
+    assert await machine.run() == (1, "")
+    assert "unmoor: the kubelet holds an inhibitor lock" in machine.log.read_text()
+    await machine.rig.request_reboot()
+    await machine.logged("two shutdown managers are active")
+
+
+async def test_without_periods_no_lock_is_taken(machine: Machine) -> None:
+    await machine.start("--shutdown-grace-period=0", "--shutdown-grace-period-critical-pods=0")
+
+    assert not (await until(machine.settings)).config.is_active
+    assert (await machine.rig.locks(), machine.rig.drop_ins.exists()) == ([], False)
+
+
+async def test_sto_3_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: Machine) -> None:
+    write_atomically(machine.rig.root / STATE, b'{"startTime":"2026-01-05T08:00:00Z","end')
+    await machine.start()
+
+    assert STATE in machine.log.read_text()
+    assert (await machine.gauges(), await machine.rig.count_locks()) == ([0, 0], 1)
+
+
+async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path) -> None:
+    def is_refused(command: str) -> bool:
+        who = ("--as=unmoor:agent:a", "--as-group=unmoor:agents")
+        done = plane.kubectl(*command.split(), "--dry-run=server", *who, check=False)
+        return "an agent may" in done.stdout + done.stderr
+
+    with ControlPlane(directory=tmp_path, components=()) as plane:
+        plane.kubectl("apply", f"--filename={DEPLOY}/rbac-agent.yaml")
+        config = json.loads(plane.kubeconfig.read_text())
+        for entry in config["users"]:
+            entry["user"] |= {"as": "unmoor:agent:a", "as-groups": ["unmoor:agents"]}
+        async with (
+            connected(str(plane.kubeconfig), "", SystemClock()) as api,
+            machine_in(api, config) as machine,
+        ):
+            await populate(machine)
+            await machine.add_node("b")
+            await machine.add_pod("other", nodeName="b")
+            await until(lambda: is_refused("cordon b"))
+            assert is_refused("delete pod other")
+            assert is_refused("label node a team=x")
+            agent = await machine.start()
+            assert (await until(machine.settings)).limit_s == 300
+            await machine.rig.request_reboot()
+            await until(machine.terminating)
+            web = plane.get("pod", "web")
+            assert 150 < web["metadata"]["deletionGracePeriodSeconds"] <= 200
+            assert web["status"]["reason"] == "Terminated"
+            assert "DisruptionTarget" in [one["type"] for one in web["status"]["conditions"]]
+            await phases_hold_the_reboot(machine)
+            assert await machine.is_marked()
+            assert "Shutdown" in [one.reason for one in (await api.list(EVENTS)).items]
+            agent.terminate()
+            assert [await agent.wait(), (await machine.run("--uninstall"))[0]] == [0, 0]
+            assert await machine.is_unmarked()
+            assert (await machine.node()).metadata.annotations == {}
+            assert (list(machine.rig.drop_ins.iterdir()), len(machine.rig.reloads)) == ([], 2)
+            assert "Forbidden" not in machine.log.read_text()
+
+
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    unit = tmp_path / "unmoor-agent.service"
+    text = (DEPLOY / unit.name).read_text()
+    unit.write_text(text.replace("/usr/local/bin/unmoor", str(UNMOOR)))
+    analyze = require("systemd-analyze", "install the package systemd")
+    done = subprocess.run([analyze, "verify", unit], capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0
+    assert unit.name not in done.stderr
+    after = text.partition("\nAfter=")[2].splitlines()[0].split()
+    assert {"network-online.target", "kubelet.service", "dbus.service"} <= set(after)

@@ -1,0 +1,300 @@
+"""The agent beside a hollow kubelet, in virtual time."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from random import Random
+from typing import Any, TypeVar
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests import builders
+from tests.scenarios import virtual
+from tests.sim.actors.cluster import TYPES_BY_NAME, Cluster, in_virtual_time
+from unmoor.lifecycle.shutdown import marks
+from unmoor.lifecycle.shutdown.protocol import Log, Record
+from unmoor.model import names
+from unmoor.model.kinds import EVENTS, NODES, PODS
+from unmoor.model.node import Node
+from unmoor.policy.shutdown import published, status
+from unmoor.policy.shutdown.config import Bucket, Config
+from unmoor.policy.shutdown.published import Published
+from unmoor.runtime.around import ApiAround, Call
+from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
+from unmoor.runtime.shutdown_api import PODS_AT_ONCE, ApiNode
+from unmoor.runtime.shutdown_driver import ShutdownDriver
+from unmoor.runtime.shutdown_ports import ShutdownPorts
+from unmoor.sim.actors.kubelet import STOP_SECONDS, HollowKubelets
+from unmoor.sim.faults import ApiFaults, FaultyApi
+from unmoor.sim.logind import LogindClient, SimulatedLogind
+
+T = TypeVar("T")
+CONFIG = Config(period_s=30, critical_period_s=10)
+NODE = NODES.ref("a")
+ALL_MARKS = {"cordon", "claim", "taint", "condition"}
+SETTLED_S = 60.0
+
+
+class Agent(ApiAround):
+    """One boot of a node. It records the agent's successful requests, and can refuse them."""
+
+    def __init__(self, api: Api, clock: Clock) -> None:
+        super().__init__(api)
+        self.clock, self.logind = clock, SimulatedLogind()
+        self.calls: list[Call] = []
+        self.lines: list[Log] = []
+        self.refusal: Callable[[Call], Exception | None] = lambda _: None
+
+    async def _through(self, call: Call, ask: Callable[[], Awaitable[T]]) -> T:
+        if error := self.refusal(call):
+            raise error
+        answer = await ask()
+        self.calls.append(call)
+        return answer
+
+    async def load(self) -> Record:
+        return Record()
+
+    async def save(self, record: Record) -> None:
+        pass
+
+    def set_gauges(self, start_s: int, end_s: int) -> None:
+        pass
+
+    def log(self, line: Log) -> None:
+        self.lines.append(line)
+
+    @property
+    def deleted(self) -> list[tuple[str, int]]:
+        return [(one.ref.name, one.body.grace_s) for one in self.calls if one.verb == "delete"]
+
+    async def shut_down(self) -> int:
+        """Return for how many seconds the shutdown was delayed."""
+        began = self.clock.now().mono
+        self.logind.request_shutdown()
+        await self.logind.going_down.wait()
+        return round(self.clock.now().mono - began)
+
+
+@asynccontextmanager
+async def booted(
+    api: Api, clock: Clock, name: str = "a", config: Config = CONFIG
+) -> AsyncIterator[Agent]:
+    agent = Agent(api, clock)
+    node = ApiNode(agent, clock, name, log=agent.log, own_pod="default/agent")
+    client = LogindClient(agent.logind)
+    ports = ShutdownPorts(
+        logind=client, killer=node, node=node, store=agent, telemetry=agent, clock=clock
+    )
+    task = asyncio.create_task(node.run(ShutdownDriver(config, ports), Random(0).random))
+    await clock.sleep(SETTLED_S)
+    try:
+        yield agent
+    finally:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+
+
+@asynccontextmanager
+async def populated() -> AsyncIterator[Cluster]:
+    """Pods web and dns, which take 4 s to stop, and three that the agent must leave alone."""
+    cluster, slow = Cluster(), {STOP_SECONDS: "4"}
+    async with cluster.playing(HollowKubelets(cluster.stage, TYPES_BY_NAME)):
+        await cluster.add_node("a")
+        await cluster.add_node("b")
+        await cluster.add_pod("web", "a", annotations=slow)
+        critical = names.SYSTEM_NODE_CRITICAL
+        await cluster.add_pod("dns", "a", annotations=slow, priorityClassName=critical)
+        await cluster.add_pod("static", "a", annotations={names.MIRROR_POD: "x"})
+        await cluster.add_pod("agent", "a")
+        await cluster.add_pod("elsewhere", "b")
+        yield cluster
+
+
+def marks_on(node: Node | None) -> set[str]:
+    assert node is not None
+    assert node.is_ready
+    found = {
+        "cordon": node.is_cordoned,
+        "claim": names.CORDONED in node.metadata.annotations,
+        "taint": marks.TAINT in node.spec.taints,
+        "condition": any(one.type == marks.CONDITION for one in node.status.conditions),
+    }
+    return {name for name, is_there in found.items() if is_there}
+
+
+@in_virtual_time
+async def test_the_node_is_marked_and_then_each_pod_is_told_why_and_deleted() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        agent.calls.clear()
+
+        assert await agent.shut_down() == 8
+        writes = [one for one in agent.calls if one.verb in {"patch", "delete"}]
+        assert [f"{one.verb} {one.ref.name}/{one.subresource}" for one in writes] == [
+            *("patch a/", "patch a/status"),
+            *("patch web/status", "delete web/", "patch dns/status", "delete dns/"),
+        ]
+        assert writes[2].body["status"]["message"] == status.TERMINATED_MESSAGE
+        assert agent.deleted == [("web", 20), ("dns", 10)]
+        assert marks_on(cluster.node("a")) == ALL_MARKS
+        assert "Shutdown" in [one.reason for one in await cluster.listed(EVENTS)]
+
+
+@in_virtual_time
+async def test_a_phase_of_zero_seconds_forces_no_deletion() -> None:
+    config = Config(period_s=30)
+    async with populated() as cluster, booted(cluster.api, cluster.clock, "a", config) as agent:
+        await agent.shut_down()
+
+        assert agent.deleted == [("web", 30), ("dns", 1)]
+
+
+@pytest.mark.parametrize("config", [CONFIG, Config()])
+@pytest.mark.parametrize("cordoned", ["never", "before", "again"])
+@in_virtual_time
+async def test_a_reboot_removes_our_marks_and_no_others(config: Config, cordoned: str) -> None:
+    theirs = [{"key": "team", "effect": "NoSchedule"}]
+    async with populated() as cluster:
+        spec = {"unschedulable": cordoned == "before", "taints": theirs}
+        await cluster.patch(NODE, {"spec": spec})
+        async with booted(cluster.api, cluster.clock) as agent:
+            await agent.shut_down()
+            for value in (False, True) if cordoned == "again" else ():
+                await cluster.patch(NODE, {"spec": {"unschedulable": value}})
+                await cluster.wait(1)
+        async with booted(cluster.api, cluster.clock, "a", config):
+            assert marks_on(cluster.node("a")) == (set() if cordoned == "never" else {"cordon"})
+            assert cluster.server.get(NODE)["spec"]["taints"] == theirs
+
+
+@in_virtual_time
+async def test_a_namesake_is_neither_marked_nor_deleted() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        agent.logind.request_shutdown()
+        await cluster.wait(1)
+        await cluster.delete(PODS.ref("dns", "default"), 0)
+        await cluster.add_pod("dns", "b")
+
+        assert await agent.shut_down() == 3
+        assert agent.deleted == [("web", 20)]
+        assert "reason" not in cluster.status(PODS, "dns")
+
+
+@in_virtual_time
+async def test_neither_a_finalizer_nor_a_refused_reason_holds_a_phase_up() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        await cluster.patch(PODS.ref("web", "default"), {"metadata": {"finalizers": ["a.b/c"]}})
+        refused = ApiError(403, "Forbidden", "no")
+        agent.refusal = lambda call: refused if call.subresource and call.ref.namespace else None
+
+        assert await agent.shut_down() == 8
+        assert "pod/default/web: 403 Forbidden: no" in [one.detail for one in agent.lines]
+
+
+@in_virtual_time
+async def test_pods_whose_deletion_keeps_failing_do_not_hold_up_the_others() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        for number in range(PODS_AT_ONCE):
+            await cluster.add_pod(f"guarded-{number}", "a")
+        await cluster.wait(1)
+        failed = ApiError(500, "InternalError", "failed calling webhook")
+        agent.refusal = lambda call: failed if call.ref.name.startswith("guarded") else None
+        await agent.shut_down()
+
+        assert agent.deleted == [("web", 20), ("dns", 10)]
+
+
+@in_virtual_time
+async def test_an_outage_of_the_api_shortens_the_grace() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        back_at = cluster.now_s + 7
+        agent.refusal = lambda _: Unreachable("down") if cluster.now_s < back_at else None
+        await agent.shut_down()
+
+        assert agent.deleted == [("web", 13), ("dns", 10)]
+
+
+@in_virtual_time
+async def test_the_lock_is_held_until_no_volume_is_in_use() -> None:
+    cluster = Cluster()
+    await cluster.add_node("a")
+    await cluster.patch(NODE, {"status": {"volumesInUse": ["kubernetes.io/csi/d^v"]}}, "status")
+    async with booted(cluster.api, cluster.clock) as agent:
+        delay = asyncio.create_task(agent.shut_down())
+        await cluster.wait(2.5)
+        await cluster.patch(NODE, {"status": {"volumesInUse": None}}, "status")
+
+        assert await delay == 3
+
+
+@pytest.mark.parametrize("seed", range(12))
+@in_virtual_time
+async def test_a_shutdown_and_its_cancel_get_through_a_faulty_api(seed: int) -> None:
+    kinds = ("lost_request", "lost_answer", "conflict", "too_many", "server_error", "watch_cut")
+    faults = ApiFaults(**dict.fromkeys(kinds, (1, 12)))
+    async with populated() as cluster:
+        api = FaultyApi(cluster.api, Random(seed), cluster.clock, faults)
+        async with booted(api, cluster.clock) as agent:
+            await agent.shut_down()
+            agent.logind.cancel()
+            await cluster.wait(SETTLED_S)
+
+            assert [pod.name for pod in cluster.pods()] == ["agent", "elsewhere", "static"]
+            assert (marks_on(cluster.node("a")), len(agent.logind.locks)) == (set(), 1)
+
+
+@in_virtual_time
+async def test_the_controller_leaves_the_marks_alone() -> None:
+    async with virtual.stage() as stage:
+        (name,) = await stage.nodes_up(await stage.field("shop"), "m")
+        async with booted(stage.api, stage.clock, name) as agent:
+            await agent.shut_down()
+            await stage.unmoor.stop()
+            await stage.unmoor.start()
+            await stage.clock.sleep(2 * SETTLED_S)
+
+            assert marks_on(await stage.node(name)) == ALL_MARKS
+
+
+@pytest.mark.parametrize(
+    ("fields", "heir"), [({"disruption": "d"}, "d"), ({"deleted_at": builders.NOW}, "termination")]
+)
+def test_a_command_or_a_deletion_inherits_the_cordon(fields: dict[str, Any], heir: str) -> None:
+    node = builders.node(is_cordoned=True, annotations={names.CORDONED: marks.CLAIM}, **fields)
+    patch = marks.withdraw(node)
+
+    assert patch is not None
+    assert patch.body["metadata"]["annotations"] == {names.CORDONED: heir}
+    assert "unschedulable" not in patch.body["spec"]
+
+
+@in_virtual_time
+async def test_a_node_that_registers_late_is_annotated_once() -> None:
+    cluster, config = Cluster(), Config(by_priority=(Bucket(1000, 7), Bucket(0, 90)))
+    async with booted(cluster.api, cluster.clock, "a", config) as agent:
+        assert "The node does not exist" in [one.message for one in agent.lines]
+        await cluster.add_node("a")
+        await cluster.wait(3600)
+        (node,) = await cluster.listed(NODES)
+
+        assert published.of_node(node) == Published(config, 97, own_pod="default/agent")
+        assert sum(one.is_write for one in agent.calls) == 1
+
+
+KEYS = st.sampled_from(list(json.loads(published.encode(Published(CONFIG, 5, "e", "a/b")))))
+VALUES = st.floats() | st.text() | st.just("30s") | st.lists(st.integers())
+
+
+@given(st.text() | st.dictionaries(KEYS, VALUES, max_size=2).map(json.dumps))
+def test_any_annotation_reads_as_settings_that_survive_a_round_trip(text: str) -> None:
+    def read(value: str) -> Published | None:
+        return published.of_node(builders.node(annotations={names.SHUTDOWN_CONFIG: value}))
+
+    found = read(text)
+
+    assert found is not None
+    assert read(published.encode(found)) == found
