@@ -11,6 +11,7 @@ import pytest
 
 from tests.runtime.shutdown_rig import periods, table
 from tests.sim.actors.cluster import Cluster, in_virtual_time, workload
+from tests.sim.actors.storage import add_volume
 from tests.sim.actors.test_kubelet import kubelets
 from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds
@@ -19,7 +20,7 @@ from unmoor.model.instance import LaunchRequest
 from unmoor.model.kinds import INSTANCES, NODES, PODS
 from unmoor.policy.shutdown.config import Config
 from unmoor.sim.actors.cast import everybody
-from unmoor.sim.actors.hosts import ACTIONS, KUBELET_CONFIG, SHUTDOWN
+from unmoor.sim.actors.hosts import ACTIONS, KUBELET_CONFIG, SHUTDOWN, unmoor_agent
 from unmoor.sim.actors.kubelet import STOP_SECONDS
 from unmoor.sim.actors.machines import Machines
 
@@ -217,6 +218,36 @@ async def test_a_pod_that_is_deleted_meanwhile_ends_its_phase_sooner(grace_s: in
 
 
 @in_virtual_time
+async def test_a_storage_driver_ends_only_after_the_volumes_are_unmounted() -> None:
+    async with Scene().up() as scene:
+        await add_volume(scene.api, "disk", "data")
+        claim = {"name": "data", "persistentVolumeClaim": {"claimName": "data"}}
+        await scene.add_pod("db", scene.name, volumes=[claim])
+        await scene.stubborn("csi", 5, CRITICAL)
+        await scene.until(lambda: scene.running("db"), 60)
+        await scene.reboot(2.1)
+        assert (scene.ended, scene.running("csi")) == ({"db": 2}, ["csi"])
+        assert scene.status(NODES, scene.name)["volumesInUse"]
+
+        await scene.until(lambda: not scene.running("csi"), 2)
+        assert not scene.status(NODES, scene.name).get("volumesInUse")
+
+
+@in_virtual_time
+async def test_an_agent_beside_the_kubelet_deletes_pods_and_uncordons_after_the_boot() -> None:
+    async with Scene().up() as scene:
+        scene.host.configure(periods(30, 10), unmoor_agent(scene.api, scene.name))
+        await scene.stubborn("web", 5)
+        await scene.stubborn("dns", 5, CRITICAL)
+        await scene.reboot(15)
+        assert (list(scene.ended), scene.pods(), scene.host.is_up) == (["web", "dns"], [], False)
+        assert scene.stage.store.sorted(NODES)[0].is_cordoned
+
+        await scene.add_pod("new")
+        await scene.until(lambda: scene.running("new"), 60)
+
+
+@in_virtual_time
 async def test_without_a_configuration_the_node_just_falls_silent() -> None:
     async with Scene().up(Config()) as scene:
         await scene.stubborn("web", 5)
@@ -252,11 +283,13 @@ async def test_a_bad_annotation_is_one_warning(key: str, value: str) -> None:
         assert [one.message.partition(":")[0] for one in scene.events if one.is_warning] == [key]
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(8))
 @in_virtual_time
 async def test_after_any_requests_the_node_comes_back(seed: int) -> None:
     dice = Random(seed)
     async with Scene().up() as scene:
+        if seed % 2:
+            scene.host.configure(periods(30, 10), unmoor_agent(scene.api, scene.name))
         await scene.create(kinds.DEPLOYMENTS, "web", workload("web", 2))
         for action in dice.choices(list(ACTIONS.values()), k=25):
             action(scene.host)

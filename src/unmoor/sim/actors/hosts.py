@@ -16,9 +16,11 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Callable, Coroutine
+from random import Random
 from typing import Literal, TypeAlias
 
 import yaml
+from msgspec.structs import replace
 
 from unmoor.lifecycle.shutdown.protocol import Log, Notice, Record
 from unmoor.model import names
@@ -27,6 +29,8 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.config import Config, Parsed, parse
+from unmoor.runtime.ports import Api
+from unmoor.runtime.shutdown_api import ApiNode
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.shutdown_ports import ShutdownPorts
 from unmoor.sim.actors.actor import Seconds
@@ -41,6 +45,17 @@ LOG_LINES = 200
 
 Agent: TypeAlias = Callable[[Config, ShutdownPorts], Coroutine[None, None, None]]
 """A process beside the kubelet. It replaces the ports ``node`` and ``killer`` by its own."""
+
+
+def unmoor_agent(api: Api, node_name: str) -> Agent:
+    """``unmoor agent`` for ``Host.configure``; ``api`` may have faults or witnesses in front."""
+
+    async def run(config: Config, ports: ShutdownPorts) -> None:
+        node = ApiNode(api, ports.clock, node_name, log=ports.telemetry.log)
+        driver = ShutdownDriver(config, replace(ports, node=node, killer=node))
+        await node.run(driver, Random(node_name).random)
+
+    return run
 
 
 class Records:
