@@ -25,6 +25,8 @@ from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
 
 LOGIN, SYSTEMD, DBUS = (f"org.freedesktop.{name}" for name in ("login1", "systemd1", "DBus"))
+POLKIT = "org.freedesktop.PolicyKit1"
+"""logind asks it when the tests do not run as root."""
 JOB = "/org/freedesktop/systemd1/job/1"
 PATIENCE_S, POLL_S = 40.0, 0.02
 DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL")
@@ -32,7 +34,6 @@ UNSHARE = ("unshare", "--map-root-user", "--mount", "--net", "--pid", "--kill-ch
 BUS_CONFIG = """<busconfig><listen>{address}</listen><auth>EXTERNAL</auth>
 <policy context="default"><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/>
 </policy></busconfig>"""
-# The second user namespace gives logind the caller's uid, which it trusts without polkit.
 ISOLATED = """
 mount -n -t proc proc /proc
 mount -n --bind "$1/run" /run
@@ -40,7 +41,7 @@ mount -n --bind "$1/etc/systemd" /etc/systemd
 for hidden in /var /dev /usr/lib/systemd/logind.conf.d /usr/local/lib/systemd; do
   [ ! -d $hidden ] || mount -n -t tmpfs none $hidden
 done
-exec unshare --map-user="$2" --map-group=0 "$3"
+exec "$2"
 """
 
 
@@ -82,9 +83,10 @@ class Rig:
         self.bus = await until(self._connect)
         self.bus.add_message_handler(self._play_systemd)
         await self.bus.request_name(SYSTEMD)
+        await self.bus.request_name(POLKIT)
 
     async def start_logind(self) -> None:
-        self._spawn(*UNSHARE, "sh", "-ec", ISOLATED, "sh", self.root, str(os.getuid()), _logind())
+        self._spawn(*UNSHARE, "sh", "-ec", ISOLATED, "sh", self.root, _logind())
         await until(self._has_logind)
         self._logind_pid = await self.call(DBUS, "GetConnectionUnixProcessID", "s", LOGIN)
 
@@ -189,10 +191,14 @@ class Rig:
         process.kill()
         process.wait()
 
-    def _play_systemd(self, call: Message) -> Message | None:
-        if call.message_type is not MessageType.METHOD_CALL or call.destination != SYSTEMD:
+    def _play_systemd(self, call: Message) -> Message | bool | None:
+        if call.destination not in {SYSTEMD, POLKIT}:
             return None
+        if not self._processes:
+            return True  # the bus is gone: no reply
         match call.member:
+            case "CheckAuthorization":
+                return Message.new_method_return(call, "(bba{ss})", [[True, False, {}]])
             case "Get":
                 return Message.new_method_return(call, "v", [Variant("s", "loaded")])
             case "StartUnit":
