@@ -44,14 +44,22 @@ class Revisions:
         self._stage = stage
         self._resource = resource
         self._known: dict[str, tuple[int, str]] = {}
+        self._by_owner: dict[str, dict[str, ControllerRevision]] = {}
+        for one in stage.store.sorted(REVISIONS):
+            self._index(REVISIONS.kind, None, one)
+        stage.store.subscribe(self._index)
+
+    def _index(self, kind: str, old: Any | None, new: Any | None) -> None:
+        if kind != REVISIONS.kind:
+            return
+        if old is not None and (owner := old.metadata.controller):
+            self._by_owner[owner.uid].pop(old.name, None)
+        if new is not None and (owner := new.metadata.controller):
+            self._by_owner.setdefault(owner.uid, {})[new.name] = new
 
     async def marks(self, owner: Object, template: JSON) -> Marks:
         """Write down the template if it is new or used again; return who is marked how."""
-        there = {
-            one.name: one
-            for one in self._stage.store.all(REVISIONS).values()
-            if one.metadata.controller is not None and one.metadata.controller.uid == owner.uid
-        }
+        there = dict(self._by_owner.get(owner.uid, {}))
         name = await self._name(owner, template, there.values())
         number = max((one.revision for one in there.values()), default=0)
         current = there.pop(name, None)
