@@ -16,8 +16,9 @@ LISTED = (
 
 
 def lines() -> Iterator[str]:
-    """Test cases of Karpenter v0.30 (T) and of today's (V) for what is built so far, in our words:
-    a test here, or left out with a code and a reason. R-numbers are [rulings](rulings.md).
+    """Test cases of Karpenter v0.30 (T), of today's (V) and of Kubernetes' node shutdown (ids with
+    a hyphen), in our words: a test here, or left out with a code and a reason.
+    R-numbers are [rulings](rulings.md).
     """
     cases = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
     status = [one["status"].partition(" ")[0].partition(":") for one in cases]

@@ -11,10 +11,40 @@ ROOT = Path(__file__).parents[1]
 CASES = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
 SENTENCES = tomllib.loads((ROOT / "tests/sentences.toml").read_text())["sentence"]
 CODE = re.compile(r"excluded:(webhook|linking|go-internals|overridden-by-R\d+|step-\d+) \w+")
+SHUTDOWN = {
+    "AD-": 18,
+    "ASW-": 9,
+    "BUS-": 5,
+    "CFG-": 10,
+    "E2E-G": 5,
+    "E2E-N": 3,
+    "EFF-": 6,
+    "EN-": 4,
+    "FIN-": 7,
+    "GCO-": 13,
+    "GCT-": 12,
+    "GCU-": 3,
+    "GCX-": 11,
+    "GRP-": 5,
+    "INT-": 1,
+    "MA-": 4,
+    "MGR-": 15,
+    "MIG-": 7,
+    "REG-": 8,
+    "RST-": 3,
+    "SHD-": 10,
+    "STO-": 4,
+    "VOL-": 7,
+}
 WANTED = {
+    *(f"{group}{n}" for group, last in SHUTDOWN.items() for n in range(1, last + 1)),
     *(f"T{number:03}" for number in range(1, 384)),
     *("V405", "V407"),
 }
+
+
+def order(case: str) -> tuple[bool, str]:
+    return "-" in case, re.sub(r"\d+", lambda number: number[0].zfill(3), case)
 
 
 def names_in(path: str) -> set[str]:
@@ -36,7 +66,7 @@ def test_every_named_test_names_its_case() -> None:
     silent = []
     for one in CASES:
         path, _, test = one["status"].removeprefix("test:").partition("::")
-        if test and not test.startswith(f"test_{one['id'].lower()}_"):
+        if test and not test.startswith(f"test_{one['id'].lower().replace('-', '_')}_"):
             silent += [one["id"]] * (f"# {one['id']}\n" not in (ROOT / path).read_text())
 
     assert silent == []
@@ -57,7 +87,7 @@ def test_every_exclusion_has_a_code_and_a_reason() -> None:
 def test_every_case_is_there_once_and_in_order() -> None:
     listed = [one["id"] for one in CASES]
 
-    assert listed == sorted(set(listed))
+    assert listed == sorted(set(listed), key=order)
     assert sorted(WANTED - set(listed)) == []
 
 
