@@ -296,6 +296,7 @@ def help_of(command: click.Command, parent: click.Context | None, name: str) -> 
 PAGES = (
     Page("docs/reference/plan.schema.json", plan_schema.text),
     Page("docs/demo.svg", picture.demo),
+    Page("docs/shutdown.svg", picture.shutdowns),
     Page("docs/engine.svg", drawn_plan.worked),
     made("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases.lines),
     *(

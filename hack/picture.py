@@ -1,4 +1,4 @@
-"""The picture in the README: a run of the demo as a terminal shows it, drawn as SVG.
+"""The pictures in the README and docs/shutdown.md: a run of the demo, drawn as SVG.
 
 The same run is the same picture to the byte. It refers to nothing outside itself.
 """
@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
+from functools import cache
 from pathlib import Path
 
 from rich.console import Console
@@ -17,6 +18,7 @@ from rich.text import Text
 UNMOOR = Path(sys.executable).with_name("unmoor")
 BEGINS = "The bill falls"
 """What comes before it is the cluster coming up, and nodes that go for other reasons."""
+SHUTDOWNS = "A node reboots"
 ALIKE = ("A newer image", "What came of it")
 OVER = " is Succeeded"
 """Between these two, what comes after the first command that is over is like that one."""
@@ -29,7 +31,20 @@ OUTSIDE = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTALL)
 
 
 def demo() -> str:
-    """Run the demo and draw it."""
+    """Draw consolidation, drift and what came of them."""
+    story = _story()
+    shown = story[story.plain.index(BEGINS) : story.plain.index(SHUTDOWNS) - 1]
+    return _drawn(_shortened(shown.split("\n")))
+
+
+def shutdowns() -> str:
+    """Draw the reboot and the power cut."""
+    story = _story()
+    return _drawn(story[story.plain.index(SHUTDOWNS) :].split("\n"))
+
+
+@cache
+def _story() -> Text:
     run = subprocess.run(
         [UNMOOR, "demo", "--pace", "0"],
         env={
@@ -45,7 +60,10 @@ def demo() -> str:
         check=True,
         timeout=LIMIT_S,
     )
-    story = Text.from_ansi(run.stdout)
+    return Text.from_ansi(run.stdout)
+
+
+def _drawn(lines: Iterable[Text]) -> str:
     console = Console(
         record=True,
         width=COLUMNS,
@@ -55,7 +73,7 @@ def demo() -> str:
         highlight=False,
     )
     console.print()
-    for line in _shortened(story[story.plain.index(BEGINS) :].split("\n")):
+    for line in lines:
         for part in _wrapped(console, line):
             console.print(part, no_wrap=True)
     drawn = OUTSIDE.sub("", console.export_svg(title="unmoor demo", unique_id="demo"))

@@ -42,6 +42,7 @@ def test_the_shipped_story_holds_and_tells_what_it_cost() -> None:
     assert result.exit_code == 0, result.output
     assert len(ending["checks"]) > 3
     assert all(check["held"] for check in ending["checks"])
+    assert [check["held"] for check in ending["shutdowns"]["checks"]] == 5 * [True]
     assert len(ending["nodes_removed"]) == 11
     assert ending["evictions"] == 16
     assert ending["refusals"] > 0, "the budget had to hold something back"
@@ -99,6 +100,18 @@ def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
         "consolidation: 3 commands save 0.5355 USD/h and moved 1 pod",
         "drift: 5 commands took 5 nodes out of service and moved 12 pods",
         "held    every machine has the newer image",
+        "A node reboots",
+        "is shutting down",
+        "shop/db-0 has stopped in phase 1: Terminated",
+        "has stopped in phase 2",
+        "A node loses power",
+        "has proof: the cloud reports",
+        "out-of-service",
+        "shop/db-0 is force deleted",
+        "db-data is detached",
+        "shop/db-0 is ready",
+        "removed the taint",
+        "held    pod/shop/db-0 runs on another node",
     ]
     for beat in beats:
         _, found, told = told.partition(beat)

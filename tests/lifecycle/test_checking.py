@@ -8,14 +8,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.builders import at, budget, changed
+from tests.app import test_explain_shutdown as shutdowns
+from tests.builders import at, budget, changed, condition
 from tests.lifecycle.test_explaining import DONE, ONLY_THERE, TIMED, WEB, A, annotated, limited
 from tests.policy.underused import SMALL, consolidated, look, node, pod
 from unmoor.lifecycle.checking import rules
 from unmoor.lifecycle.checking.finding import RULES, Finding
-from unmoor.model import names
+from unmoor.model import kinds, names
+from unmoor.model.base import without_nulls
 from unmoor.model.disruption import Replacement
+from unmoor.model.taint import Taint
 from unmoor.model.workload import DaemonSet
+from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
+from unmoor.policy.shutdown.taint_record import TAINT
 
 
 def found(*objects: Any) -> tuple[Finding, ...]:
@@ -65,6 +70,28 @@ def ttl(seconds: int) -> Any:
     return consolidated(ttlSecondsUntilExpired=seconds)
 
 
+def with_agent(period_s: int = 70, **more: Any) -> Any:
+    return node("a", annotations=shutdowns.with_agent(period_s, **more)["metadata"]["annotations"])
+
+
+def unmanaged(ready: str, *taints: Taint) -> Any:
+    bare = msgspec.convert({"metadata": {"name": "a"}}, kinds.NODES.type)
+    return changed(bare, status__conditions=(condition("Ready", ready),), spec__taints=taints)
+
+
+def failed(count: int, message: str = TERMINATED_MESSAGE) -> Any:
+    pods = (pod(f"web-{n}", "a") for n in range(count))
+    return tuple(changed(one, status__phase="Failed", status__message=message) for one in pods)
+
+
+def database(plugin_priority: int) -> Any:
+    bodies = (shutdowns.DB, shutdowns.plugin(plugin_priority), *shutdowns.STORAGE)
+    return tuple(
+        msgspec.convert(without_nulls(one), kinds.KINDS[one["kind"]].type) for one in bodies
+    )
+
+
+OVERDUE = changed(WEB, metadata__deletion_timestamp=at(-10))
 SLOW = changed(DONE, spec__replacements=(Replacement("new"),), status__started_at=at(-3000))
 DEADLINE = node("a", annotations={names.DRAIN_DEADLINE: "5m"})
 ZONAL: tuple[Any, ...] = (*node("a"), *node("b", labels={names.ZONE: "test-zone-2"}))
@@ -98,6 +125,16 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     ("expiry-too-short", two(), ttl(400), ttl(440)),
     ("expiry-too-short", (*two(), ttl(3600)), SLOW, ()),
     ("expiry-too-short", two(), closed("23h", 3600), closed("1h", 3600)),
+    ("shutdown-exceeds-limit", (), with_agent(limit_s=69), with_agent(limit_s=70)),
+    ("shutdown-agent-failed", (), with_agent(error="no bus"), with_agent()),
+    ("shutdown-cuts-off", with_agent(), grace(61), grace(60)),
+    ("shutdown-cuts-off", grace(30), with_agent(10), with_agent(30)),
+    ("shutdown-csi-order", with_agent(), database(1000), database(2_000_000_000)),
+    ("shutdown-pods-left", A, failed(6), failed(5)),
+    ("shutdown-pods-left", A, failed(6), failed(6, "out of memory")),
+    ("ready-but-out-of-service", (), unmanaged("True", TAINT), unmanaged("Unknown", TAINT)),
+    ("pods-stuck-on-lost-node", OVERDUE, unmanaged("Unknown"), unmanaged("Unknown", TAINT)),
+    ("pods-stuck-on-lost-node", unmanaged("Unknown"), OVERDUE, WEB),
 ]
 
 

@@ -87,11 +87,6 @@ class Ending(msgspec.Struct, frozen=True, kw_only=True):
     nodes_removed: list[str]
     lasted_s: float
 
-    @property
-    def held(self) -> bool:
-        """Everything held."""
-        return all(check.held for check in self.checks)
-
 
 class Rehearsal:
     """One run of a set of manifests. ``chapter`` and ``say`` are told what goes on."""

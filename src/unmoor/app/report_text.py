@@ -14,11 +14,13 @@ from itertools import groupby
 import click
 import msgspec
 
+from unmoor.app import shutdown_timeline
 from unmoor.app.cli.command import print_json
 from unmoor.app.survey import Survey
 from unmoor.lifecycle.checking.finding import Finding
 from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section, Unplaced
 from unmoor.lifecycle.explaining.history import Entry, Totals
+from unmoor.lifecycle.explaining.shutdown import ShutdownExplanation
 from unmoor.lifecycle.explaining.vocabulary import money
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import rfc3339
@@ -58,16 +60,18 @@ def _wrapped(head: str, text: str) -> list[str]:
 def of_explanation(found: Explanation, now: datetime) -> Iterator[str]:
     """Yield the lines of an explanation."""
     yield from _wrapped("", found.answer)
+    if isinstance(found, ShutdownExplanation) and found.schedule is not None:
+        yield from ("", *shutdown_timeline.lines(found.schedule))
     if found.because:
         yield from ("", "Why")
     for gate in found.because:
         yield from _gate("  - ", f"{gate.name}: {gate.message}", gate, now)
     for pod in found.unplaced:
         yield from _unplaced(pod)
-    yield from ("", f"About {found.object}")
+    yield from ("", f"About {found.object}") if found.facts else ()
     for name, text in found.facts.items():
         yield from _wrapped(f"  {name:<13} ", text)
-    width = max(len(gate.name) for one in found.sections for gate in one.gates)
+    width = max((len(gate.name) for one in found.sections for gate in one.gates), default=0)
     for section in (one for one in found.sections if one.gates):
         yield from _section(section, width, now)
     if found.moves:

@@ -223,6 +223,21 @@ class PodResourceClaim(Struct):
     name: str = ""
 
 
+KUBELET_PLUGINS = "/kubelet/plugins/"
+
+
+class HostPathSource(Struct):
+    """API reference: v1.HostPathVolumeSource."""
+
+    path: str = ""
+
+    @property
+    def csi_driver(self) -> str:
+        """The driver whose socket is kept in this directory by convention; "" for other paths."""
+        name = self.path.partition(KUBELET_PLUGINS)[2].rstrip("/")
+        return "" if "/" in name else name
+
+
 class Volume(Struct):
     """One volume of a pod; only claims tie a pod to something that must be detached."""
 
@@ -235,3 +250,4 @@ class Volume(Struct):
     gce_persistent_disk: GCEDisk | None = None
     iscsi: ISCSIDisk | None = None
     rbd: RBDDisk | None = None
+    host_path: HostPathSource | None = None

@@ -13,18 +13,23 @@ import yaml
 from unmoor.policy.shutdown import config
 
 
-class AgentOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The command line. The periods and gates are as typed; "" leaves the file's value."""
+class ConfigOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The file, and the periods and gates as typed; "" leaves the file's value."""
 
-    node_name: str
-    own_pod: str
-    kubeconfig: str
-    context: str
     config_file: Path | None
     period: str
     critical_period: str
     by_priority: str
     feature_gates: str
+
+
+class AgentOptions(ConfigOptions, frozen=True, kw_only=True):
+    """The whole command line."""
+
+    node_name: str
+    own_pod: str
+    kubeconfig: str
+    context: str
     host_root: Path
     address: str
     metrics_port: int
@@ -35,7 +40,7 @@ class AgentOptions(msgspec.Struct, frozen=True, kw_only=True):
         return self.host_root / "var/lib/unmoor"
 
 
-def configuration(options: AgentOptions) -> config.Parsed:
+def configuration(options: ConfigOptions) -> config.Parsed:
     """Read the file and the flags. Never raises: every error is collected."""
     errors: list[str] = []
     document = _document(options.config_file, errors) if options.config_file else {}

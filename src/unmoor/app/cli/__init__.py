@@ -30,7 +30,7 @@ COMMANDS = {
     "apply": "Carry out a saved plan, checking each command first.",
     "agent": "On a node: stop its pods in order before it shuts down.",
     "sim": "Play nodes and machines that do not exist.",
-    "demo": "Watch nodes being taken out of service, in under a minute.",
+    "demo": "Watch nodes being taken out of service, in about a minute.",
     "swarm": "Rehearse random clusters and faults in virtual time.",
     "crds": "Print the custom resource definitions that unmoor needs.",
     "version": "Print the version.",

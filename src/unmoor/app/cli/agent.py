@@ -22,6 +22,7 @@ from unmoor.app.cli.command import (
     print_json,
 )
 from unmoor.app.cli.run import PORT, object_name, print_ports
+from unmoor.app.cli.shutdown_options import config_options
 
 
 def _pod_name(_context: click.Context, _option: click.Parameter, given: str) -> str:
@@ -38,40 +39,7 @@ def _pod_name(_context: click.Context, _option: click.Parameter, given: str) -> 
         "unmoor agent --shutdown-grace-period-by-pod-priority 0=60,1000=120,100000=300",
     ),
 )
-@click.option(
-    "--config",
-    "config_file",
-    type=click.Path(path_type=Path),
-    metavar="FILE",
-    help="A KubeletConfiguration with the shutdown fields. The next four flags override it.",
-)
-@click.option(
-    "--shutdown-grace-period",
-    "period",
-    default="",
-    metavar="DURATION",
-    help="How long to delay a shutdown in all. Without any period the agent is inactive.",
-)
-@click.option(
-    "--shutdown-grace-period-critical-pods",
-    "critical_period",
-    default="",
-    metavar="DURATION",
-    help="The part of it that is reserved for critical pods.",
-)
-@click.option(
-    "--shutdown-grace-period-by-pod-priority",
-    "by_priority",
-    default="",
-    metavar="PRIORITY=SECONDS,...",
-    help="One phase for each priority, in place of the two periods.",
-)
-@click.option(
-    "--feature-gates",
-    default="",
-    metavar="NAME=BOOL,...",
-    help="GracefulNodeShutdown and GracefulNodeShutdownBasedOnPodPriority; both are on by default.",
-)
+@config_options
 @click.option(
     "--check-config",
     is_flag=True,

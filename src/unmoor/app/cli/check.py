@@ -6,11 +6,16 @@ Must not: write to a cluster, or contain a rule (``lifecycle.checking``).
 from __future__ import annotations
 
 from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING
 
 import click
 
 from unmoor.app.cli.command import Command, Failure, output_option
+from unmoor.app.cli.shutdown_options import override_options
 from unmoor.app.cli.source import Source, read_survey, source_options, status_line
+
+if TYPE_CHECKING:
+    from unmoor.lifecycle.shutdown.preview import Overrides
 
 _LEVELS = ("never", "error", "warning", "info")
 
@@ -38,14 +43,24 @@ _LEVELS = ("never", "error", "warning", "info")
 )
 @click.option("--all", "shows_all", is_flag=True, help="Print every finding, not five per rule.")
 @source_options
+@override_options
 @output_option
 def check(
-    *, fail_on: str, ignore: tuple[str, ...], shows_all: bool, source: Source, output: str
+    *,
+    fail_on: str,
+    ignore: tuple[str, ...],
+    shows_all: bool,
+    source: Source,
+    overrides: Overrides,
+    output: str,
 ) -> None:
     """Find budgets, pods and provisioners that will block or harm the removal of nodes.
 
     Each finding names the object, why it is a problem, what it costs and how to fix it. An input
     that is incomplete fails like an error. Changes nothing.
+
+    Shutdowns are checked by what each node's agent reports, or on all nodes by --config and the
+    shutdown flags.
     """
     from unmoor.app import report_text  # noqa: PLC0415 - heavy
     from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
@@ -57,7 +72,7 @@ def check(
             raise click.UsageError(f"--ignore: no rule {rule!r}; use {', '.join(finding.RULES)}")
     with without_gc(), status_line() as progress:
         survey = read_survey(source)
-        every = rules.findings(survey.store, survey.moment, ignore, progress)
+        every = rules.findings(survey.store, survey.moment, ignore, progress, overrides)
     found = [
         one
         for one in translated(survey.store, every)

@@ -26,7 +26,8 @@ from unmoor.model.wording import counted
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from unmoor.app.rehearsal import Ending
+    from unmoor.app.rehearsal import Check, Ending
+    from unmoor.app.shutdown_demo import Shutdowns
 
 PACE = 25.0
 """Simulated seconds in a second, when a person looks on."""
@@ -64,8 +65,8 @@ def demo(folder: Path | None, seed: int, pace: float | None, output: str, **pric
     budgets hold, and empty nodes go when their time is up. Deployments with the annotation
     sim.unmoor.dev/evening-replicas shrink to that, and consolidation makes the bill fall.
     Where a node template has sim.unmoor.dev/evening-image, that image comes last and the fleet is
-    rolled. It ends with what was saved and what it cost. The exit code is 1 if anything did not
-    hold.
+    rolled. Then comes what was saved and what it cost. Without FOLDER, a second cluster shows a
+    graceful reboot and a power cut. The exit code is 1 if anything did not hold.
     """
     from rich.console import Console  # noqa: PLC0415 - `unmoor --help` must not import these
 
@@ -90,21 +91,40 @@ def demo(folder: Path | None, seed: int, pace: float | None, output: str, **pric
             seed=seed,
             notes=notes,
             say=lambda line: lines.show(console, line),
-            chapter=lambda title: console.print(f"\n[bold]{title}[/bold]\n"),
+            chapter=partial(_show_title, console),
         ).play()
 
     ending = virtual.run(play(), passing=_waits(pace))
+    _show_ending(console, ending)
+    shutdowns = None if folder else _play_shutdowns(console, seed, pace)
+    checks = [*ending.checks, *(shutdowns.checks if shutdowns else ())]
+    broken = "; ".join(check.what for check in checks if not check.held)
     if output == "json":
         from msgspec import to_builtins  # noqa: PLC0415
 
         body: dict[str, Any] = to_builtins(ending)
         cost = body.pop("cost")
-        print_json({**body, **cost, "held": ending.held})
-    else:
-        _show_ending(console, ending)
-    if not ending.held:
-        broken = "; ".join(check.what for check in ending.checks if not check.held)
+        print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not broken})
+    if broken:
         raise Failure(f"this did not hold: {broken}")
+
+
+def _play_shutdowns(console: Console, seed: int, pace: float) -> Shutdowns:
+    from unmoor.app.cli import lines  # noqa: PLC0415 - heavy
+    from unmoor.app.shutdown_demo import ShutdownDemo  # noqa: PLC0415
+    from unmoor.sim import virtual  # noqa: PLC0415
+
+    async def play() -> Shutdowns:
+        say, chapter = partial(lines.show, console), partial(_show_title, console)
+        return await ShutdownDemo(seed, say, chapter).play()
+
+    played = virtual.run(play(), passing=_waits(pace))
+    _show_checks(console, played.checks)
+    return played
+
+
+def _show_title(console: Console, title: str) -> None:
+    console.print(f"\n[bold]{title}[/bold]\n")
 
 
 def _waits(pace: float) -> Callable[[float], object] | None:
@@ -132,7 +152,12 @@ def _show_ending(console: Console, ending: Ending) -> None:
         say(str(done))
     if ending.unused:
         say(f"no pod ever came to {', '.join(ending.unused)}")
+    _show_checks(console, ending.checks)
+
+
+def _show_checks(console: Console, checks: list[Check]) -> None:
+    say = partial(console.print, soft_wrap=True)
     say()
-    for check in ending.checks:
+    for check in checks:
         mark = "[green]held[/green]  " if check.held else "[red]broken[/red]"
         say(f"{mark}  {check.what}" + (f" ({check.detail})" if check.detail else ""))

@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING
 import click
 
 from unmoor.app.cli.command import Command, Failure, output_option
+from unmoor.app.cli.shutdown_options import override_options
 from unmoor.app.cli.source import Source, read_survey, source_options
 
 if TYPE_CHECKING:
+    from unmoor.lifecycle.shutdown.preview import Overrides
     from unmoor.model.snapshot import View
 
 _KINDS = {kind: kind for kind in ("node", "pod", "provisioner", "disruption")} | {
@@ -34,35 +36,47 @@ COMPARED_MAX = 5_000
         "unmoor explain node/ip-10-0-1-17",
         "unmoor explain pod/shop/cart-0 --from cluster.json.gz",
         "unmoor explain nodepool/default -o json",
+        "unmoor explain shutdown node/ip-10-0-1-17 --config kubelet-config.yaml",
     ),
 )
 @click.argument("target", metavar="OBJECT", nargs=-1, required=True)
 @source_options
+@override_options
 @output_option
-def explain(target: tuple[str, ...], source: Source, output: str) -> None:
+def explain(target: tuple[str, ...], source: Source, overrides: Overrides, output: str) -> None:
     """Say why a node stays or goes, or why a pod has no place. Changes nothing.
 
     OBJECT is node/NAME, pod/NAMESPACE/NAME, provisioner/NAME (or nodepool/NAME), or
     disruption/NAME. The answer comes first, then every check in the controller's order, with what
     would lift a refusal and when it lapses.
+
+    "shutdown node/NAME" shows the phases of the node's graceful shutdown and the pods that may be
+    cut off, by what its agent reports or by --config and the shutdown flags. For a node that is
+    down, it says what happens next to its pods and volumes.
     """
     from unmoor.app import report_text  # noqa: PLC0415 - heavy
     from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
     from unmoor.lifecycle.explaining.vocabulary import translated  # noqa: PLC0415
 
     typed, *parts = "/".join(target).split("/")
+    if is_shutdown := typed == "shutdown":
+        typed, *parts = parts if len(parts) > 1 else ["node", *parts]
+    elif overrides.config is not None or overrides.limit_s is not None:
+        raise click.UsageError("the shutdown options are for: unmoor explain shutdown node/NAME")
     kind = _KINDS.get(typed.lower().removesuffix("s"))
-    if kind is None or not all(parts) or len(parts) != 1 + (kind == "pod"):
+    is_named = all(parts) and len(parts) == 1 + (kind == "pod")
+    if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
             f"cannot explain {' '.join(target)!r}: write node/NAME, pod/NAMESPACE/NAME, "
-            "provisioner/NAME, nodepool/NAME or disruption/NAME"
+            "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
-    module = importlib.import_module(f"unmoor.lifecycle.explaining.{kind}")
+    topic, more = ("shutdown", [overrides]) if is_shutdown else (kind, [])
+    module = importlib.import_module(f"unmoor.lifecycle.explaining.{topic}")
     with without_gc():
         survey = read_survey(source)
         view, moment = survey.store, survey.moment
         subject = _find(view, kind, typed, parts, survey.warnings())
-        found = translated(view, module.explain(view, moment, subject))
+        found = translated(view, module.explain(view, moment, subject, *more))
         report_text.show(survey, output, found, report_text.of_explanation(found, moment.wall))
 
 

@@ -1,7 +1,7 @@
 """Which texts of a slimmed object get a pseudonym? All, unless a rule here keeps one.
 
 Kept are enumerations, quantities, times, well-known labels, and the numbers that Gt and Lt compare.
-Messages are dropped.
+Messages are dropped, except for the kubelet's fixed ones about a shutdown.
 
 Must not: keep a text because its field is unknown.
 """
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Any
 
-from unmoor.app.survey import adoption, node_groups
+from unmoor.app.survey import adoption, node_groups, shutdown_texts
 from unmoor.app.survey.inventory import READ, Inventory
 from unmoor.app.survey.pseudonyms import Pseudonyms
 from unmoor.model import duration, names, requirement
@@ -22,6 +22,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.node_template import ID_FILTERS
 from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
+from unmoor.policy.shutdown.taint_record import TAINT
 
 _VERBATIM = re.compile(
     r"requests|limits|capacity|allocatable|overhead|allocatedResources|(kube|system)Reserved|"
@@ -121,6 +122,8 @@ class Anonymiser:
             "finalizers": self._key,
             "hostIP": self._pseudonyms.address,
             "providerID": self._provider_id,
+            "volumesInUse": lambda text: shutdown_texts.volume_in_use(text, self.name),
+            "path": lambda text: shutdown_texts.host_path(text, self.name),
         }
         self._zones = {
             one.metadata.labels.get(names.ZONE) for one in found.objects["Node"].values()
@@ -173,6 +176,8 @@ class Anonymiser:
         if field in self._rules:
             return self._rules[field](value)
         made = {key: self._value(key, one) for key, one in value.items() if key not in _DROPPED}
+        if "message" in value and (message := shutdown_texts.message(value["message"])):
+            made["message"] = message
         return made | self._expression(value) if "key" in value else made
 
     def _expression(self, said: JSON) -> JSON:
@@ -197,6 +202,7 @@ class Anonymiser:
     def _label(self, key: str, value: str) -> str:
         is_kept = (
             key in _DESCRIPTIVE_LABELS
+            or (key == TAINT.key and value == TAINT.value)
             or node_groups.SERVERLESS_LABELS.get(key) == value
             or (key in self._compared and requirement.integer(value) is not None)
             or _OF_INSTANCE_TYPE.fullmatch(key)
@@ -236,6 +242,8 @@ class Anonymiser:
     def _annotation(self, key: str, value: str) -> str:
         if key == names.PAUSED:
             return _pause(value)
+        if key in shutdown_texts.ANNOTATIONS:
+            return shutdown_texts.annotation(key, value, self.name)
         if key == names.LINKED:
             return self._provider_id(value)
         if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_impersonal(value)):

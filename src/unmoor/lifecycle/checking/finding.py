@@ -50,6 +50,25 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "limit-reached": (Severity.WARNING, "pending pods get no node from it"),
     "node-budget-never-allows": (Severity.WARNING, "no node is ever removed for these reasons"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced without end; other methods starve"),
+    "shutdown-exceeds-limit": (
+        Severity.ERROR,
+        "the machine goes down before its pods have stopped",
+    ),
+    "shutdown-agent-failed": (Severity.ERROR, "a shutdown is not delayed for the pods"),
+    "shutdown-cuts-off": (Severity.WARNING, "a reboot may kill pods before they have shut down"),
+    "shutdown-csi-order": (
+        Severity.WARNING,
+        "volumes stay mounted, and pods wait for them elsewhere",
+    ),
+    "shutdown-pods-left": (Severity.INFO, "they clutter listings and alerts on failed pods"),
+    "ready-but-out-of-service": (
+        Severity.ERROR,
+        "volumes are detached while mounted, which can corrupt data",
+    ),
+    "pods-stuck-on-lost-node": (
+        Severity.ERROR,
+        "StatefulSet pods are not replaced, and volumes stay attached",
+    ),
 }
 """Each rule's severity, and what it costs to leave it as it is."""
 

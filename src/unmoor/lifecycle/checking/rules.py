@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
-from unmoor.lifecycle.checking import pod_budgets, provisioners, workloads
+from unmoor.lifecycle.checking import pod_budgets, provisioners, shutdowns, workloads
 from unmoor.lifecycle.checking.finding import Cluster, Finding, Severity
+from unmoor.lifecycle.shutdown.preview import Overrides
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 
@@ -24,6 +25,8 @@ _CHECKS: tuple[Callable[[Cluster], Iterator[Finding]], ...] = (
     provisioners.launching,
     provisioners.competing,
     provisioners.expiry,
+    shutdowns.outages,
+    shutdowns.left_over,
 )
 
 
@@ -32,11 +35,13 @@ def findings(
     moment: Moment,
     ignored: Collection[str] = (),
     progress: Callable[[str], None] = lambda _: None,
+    overrides: Overrides = Overrides(),
 ) -> tuple[Finding, ...]:
     """Return the findings by severity, rule and cost. ``ignored``: names of rules."""
     cluster = Cluster(view, moment, progress)
     slow = () if "pod-immovable" in ignored else (workloads.immovable,)
-    found = (one for check in (*_CHECKS, *slow) for one in check(cluster))
+    found = [one for check in (*_CHECKS, *slow) for one in check(cluster)]
+    found += shutdowns.graceful(cluster, overrides)
     return tuple(sorted((one for one in found if one.rule not in ignored), key=_order))
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from unmoor.engine.plan import Plan
 from unmoor.engine.sites import Tenants
-from unmoor.lifecycle.explaining import eviction, gates, placement
+from unmoor.lifecycle.explaining import eviction, gates, outage, placement
 from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section, Unplaced
 from unmoor.lifecycle.explaining.focus import Focus
 from unmoor.lifecycle.explaining.vocabulary import money
@@ -38,7 +38,11 @@ _SIMULATED = frozenset({gates.PLACEMENT, gates.SAVING})
 
 def explain(view: View, moment: Moment, node: Node) -> Explanation:
     """Explain a node. Outcomes: removable, waiting, stays, stays-alone, leaving, unmanaged."""
-    return explain_in(Focus(view, moment, [node]), node)
+    found = explain_in(Focus(view, moment, [node]), node)
+    if (state := outage.state_of(node)) is None:
+        return found
+    because = (*found.because, *outage.of_node(view, moment, node))
+    return replace(found, answer=f"Node {node.name} {state.words}. {found.answer}", because=because)
 
 
 def explain_in(look: Focus, node: Node) -> Explanation:

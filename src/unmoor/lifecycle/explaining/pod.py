@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from unmoor.engine.plan import Plan
 from unmoor.engine.sites import Tenants
 from unmoor.lifecycle import provisioning
-from unmoor.lifecycle.explaining import eviction, gates, placement
+from unmoor.lifecycle.explaining import eviction, gates, outage, placement
 from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section
 from unmoor.lifecycle.explaining.focus import Focus
 from unmoor.lifecycle.explaining.node import explain_in
@@ -34,6 +34,7 @@ _ANSWERS = {
     "placeable": "is pending, and there is a place for it",
     "unplaceable": "is pending, and fits nowhere",
     "not-provisioned": "has no node, and none is launched for it",
+    "stuck": "is held on a node that is down",
     "orphaned": "is bound to a node that is not in the input",
 }
 
@@ -45,6 +46,8 @@ def explain(view: View, moment: Moment, pod: Pod) -> Explanation:
     node = view.node(pod.node_name)
     if node is None:
         return _explanation(pod, "orphaned", [Gate("node", Result.REFUSE, pod.node_name)])
+    if held := outage.of_pod(view, moment, node, pod):
+        return replace(_explanation(pod, "stuck", []), because=held, sections=())
     look = Focus(view, moment, [node])
     about_node = explain_in(look, node).answer
     standing = pods.standing_of(pod, moment, pods.patience_of(view))

@@ -1,0 +1,86 @@
+"""The shutdown configuration on the command line, for ``agent``, ``explain`` and ``check``.
+
+Must not: parse it (``app.agent.options``).
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from unmoor.app.cli.command import DURATION, Failure
+
+_OPTIONS = (
+    click.option(
+        "--config",
+        "config_file",
+        type=click.Path(path_type=Path),
+        metavar="FILE",
+        help="A KubeletConfiguration with the shutdown fields. The next four flags override it.",
+    ),
+    click.option(
+        "--shutdown-grace-period",
+        "period",
+        default="",
+        metavar="DURATION",
+        help="How long to delay a shutdown in all. Without any period it is not delayed.",
+    ),
+    click.option(
+        "--shutdown-grace-period-critical-pods",
+        "critical_period",
+        default="",
+        metavar="DURATION",
+        help="The part of it that is reserved for critical pods.",
+    ),
+    click.option(
+        "--shutdown-grace-period-by-pod-priority",
+        "by_priority",
+        default="",
+        metavar="PRIORITY=SECONDS,...",
+        help="One phase for each priority, in place of the two periods.",
+    ),
+    click.option(
+        "--feature-gates",
+        default="",
+        metavar="NAME=BOOL,...",
+        help="GracefulNodeShutdown and GracefulNodeShutdownBasedOnPodPriority; both default to on.",
+    ),
+)
+_LIMIT = click.option(
+    "--inhibit-delay-max",
+    "limit_s",
+    type=DURATION,
+    metavar="DURATION",
+    help="logind's InhibitDelayMaxSec, in place of what the node's agent reports.",
+)
+
+
+def config_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the file and the flags, each as a parameter named as in ``ConfigOptions``."""
+    for option in reversed(_OPTIONS):
+        option(function)
+    return function
+
+
+def override_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add them and logind's limit; the command receives one parameter, ``overrides``."""
+
+    @functools.wraps(function)
+    def command(*args: Any, limit_s: float | None, **given: Any) -> Any:
+        from unmoor.app.agent.options import ConfigOptions, configuration  # noqa: PLC0415 - heavy
+        from unmoor.lifecycle.shutdown.preview import Overrides  # noqa: PLC0415
+
+        typed = {name: given.pop(name) for name in ConfigOptions.__struct_fields__}
+        parsed = configuration(ConfigOptions(**typed))
+        if parsed.errors:
+            raise Failure(parsed.errors[0], parsed.errors[1:])
+        for warning in parsed.warnings:
+            click.echo(f"unmoor: {warning}", err=True)
+        overrides = Overrides(parsed.config if any(typed.values()) else None, limit_s)
+        return function(*args, overrides=overrides, **given)
+
+    return config_options(_LIMIT(command))

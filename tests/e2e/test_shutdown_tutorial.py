@@ -1,0 +1,14 @@
+"""The rehearsal in docs/shutdown.md, with a real kubectl on ``unmoor sim up``."""
+
+import pytest
+
+from hack import tutorial
+from tests import controlplane
+
+pytestmark = pytest.mark.e2e
+
+
+def test_every_block_runs_and_prints_what_the_page_shows() -> None:
+    controlplane.binaries_or_skip()  # for kubectl
+
+    assert tutorial.hold(tutorial.ROOT / "docs/shutdown.md", limit_s=120) == 5
