@@ -97,7 +97,9 @@ def test_the_outcome_is_the_same_in_an_anonymised_dump(items: Any, outcome: str,
 
 
 def test_the_timeline_shows_phases_pods_and_the_limit() -> None:
-    assert run(EXPLAIN, with_agent(30, limit_s=25), plugin(), DB).splitlines()[3:8] == [
+    assert run(EXPLAIN, with_agent(30, limit_s=25), plugin(), DB).split("Timeline")[1].splitlines()[
+        1:6
+    ] == [
         "  0s                           30s",
         "  |--------------------          |  phase 1, lowest priorities: 0s to 20s",
         "  |####################          |    shop/db: 20s of 60s, CUT OFF",

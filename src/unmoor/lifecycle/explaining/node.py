@@ -41,7 +41,7 @@ def explain(view: View, moment: Moment, node: Node) -> Explanation:
     found = explain_in(Focus(view, moment, [node]), node)
     if (state := outage.state_of(node)) is None:
         return found
-    because = (*found.because, *outage.of_node(view, moment, node))
+    because = (*outage.of_node(view, moment, node), *found.because)
     return replace(found, answer=f"Node {node.name} {state.words}. {found.answer}", because=because)
 
 
