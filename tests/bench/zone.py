@@ -243,7 +243,8 @@ BENCHMARK = Benchmark(
     "1,000 nodes, each with 10 pods and one volume, turn Ready=Unknown at once, and their machines "
     "are stopped. Times count from then, so they include asking the cloud. unmoor and each of "
     "Kubernetes' four controllers have a client at the default rate (200/s, burst 300); the "
-    "simulated cloud shares unmoor's. The nodes have no Machines, and nobody replaces the pods.",
+    "simulated cloud shares unmoor's. The nodes have no Machines, and nobody replaces the pods. "
+    "Over HTTP, marking all nodes Unknown takes seconds itself, which spreads unmoor's work.",
     run,
     read,
 )

@@ -145,6 +145,20 @@ async def test_a_machine_is_terminated_after_its_volume_is_detached(
 
 
 @in_virtual_time
+async def test_a_partitioned_node_that_is_deleted_is_tainted_once_its_machine_has_ended() -> None:
+    async with story() as (world, _, db, _):
+        world.kubelets.crash(db.node, 3600)
+        await db.stage.delete(kinds.NODES.ref(db.node))
+        while not world.server.get(kinds.INSTANCES.ref(db.node))["spec"].get("terminate"):
+            assert await db.is_untainted()
+            await elapse(world, 10)
+        await elapse(world, MOVED_S)
+
+        assert await db.has_moved()
+        assert await db.stage.node(db.node) is None
+
+
+@in_virtual_time
 async def test_a_fencing_plugin_proves_what_the_cloud_cannot() -> None:
     async with story() as (world, unmoor, db, _):
 

@@ -10,7 +10,7 @@ from unmoor.lifecycle.effects import Delete
 from unmoor.lifecycle.shutdown import cleanup
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.pod import Pod
-from unmoor.model.settings import Settings
+from unmoor.model.settings import METHODS, Settings
 from unmoor.model.workload import ReplicaSet, WorkloadSpec
 from unmoor.policy.shutdown.status import REJECTED_STATUS_MESSAGE, TERMINATED_MESSAGE
 
@@ -61,5 +61,6 @@ def test_a_pod_stays_until_it_is_finished_counted_and_replaced(
     assert deleted(*objects, kept_shutdown_pods=0) == gone
 
 
-def test_a_paused_cluster_is_not_cleaned_up() -> None:
+def test_a_paused_or_observed_cluster_is_not_cleaned_up() -> None:
     assert not deleted(ended("a"), NEW, kept_shutdown_pods=0, paused="true")
+    assert not deleted(ended("a"), NEW, kept_shutdown_pods=0, observe=METHODS)

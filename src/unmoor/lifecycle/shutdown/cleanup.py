@@ -16,6 +16,7 @@ from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import REPLICA_SETS
 from unmoor.model.moment import FIRST, Moment
 from unmoor.model.pod import Pod
+from unmoor.model.settings import METHODS
 from unmoor.model.snapshot import View
 from unmoor.policy import pause
 from unmoor.policy.shutdown.status import REJECTED_MESSAGE, TERMINATED_MESSAGE
@@ -41,7 +42,7 @@ def advance(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     if not surplus:
         return Step()
     again_at = moment.after(view.settings.cadence.resync_s)
-    if pause.of_cluster(view, moment) is not None:
+    if pause.of_cluster(view, moment) is not None or view.settings.observe == METHODS:
         return Step(wake_at=again_at)
     facts = (Fact("shutdown_pods_deleted_total"),)
     effects = tuple(
