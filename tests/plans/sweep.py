@@ -16,13 +16,14 @@ from unmoor.lifecycle.planning.sequence import Scope
 
 def main() -> None:
     parser = ArgumentParser("python -m tests.plans.sweep", description=__doc__)
-    parser.add_argument("seeds", type=int, help="so many, from 0")
+    parser.add_argument("seeds", type=int, help="how many seeds")
+    parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--bound", action="store_true", help="the scheduler binds as planned")
     parser.add_argument("--pending", action="store_true", help="keep the pending pods")
     parser.add_argument("--cold", action="store_true", help="the controller has not run before")
     parser.add_argument("--wait", type=float, default=WAIT_S, help="as for plan, in seconds")
     given, counts = parser.parse_args(), Counter[str]()
-    for seed in range(given.seeds):
+    for seed in range(given.first, given.first + given.seeds):
         with TemporaryDirectory() as directory:
             survey = surveyed(Path(directory), *random_dump(seed, has_pending=given.pending))
         trial = Trial(survey, is_bound=given.bound, is_warm=not given.cold)

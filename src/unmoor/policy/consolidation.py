@@ -31,6 +31,7 @@ from unmoor.policy import (
     nomination,
     protection,
     stalls,
+    stranding,
 )
 from unmoor.policy.command import (
     NODES_MAX,
@@ -89,7 +90,7 @@ def propose(look: Look) -> Proposal:
         if single.command is None:
             return single
     several = stalls.together((*empty, *filled), look.roster.budgets_over)
-    removal = multi_node.find(look, several, lambda one: backed_off(look, one, METHOD) is None)
+    removal = multi_node.find(look, several, lambda one: _held_back(look, one) is None)
     if removal is not None:
         return _proposed(found, removal, _words(removal))
     return _one_by_one(look, every, (*empties, *others))
@@ -110,11 +111,15 @@ def _one_by_one(look: Look, found: Found, ordered: Sequence[Candidate]) -> Propo
 
 
 def _chosen(look: Look, nodes: Sequence[Candidate]) -> Removal | Refused:
-    """What it takes, unless the same was withdrawn lately."""
+    """What it takes, unless it is held back."""
     found = removal_of(look, nodes)
     if isinstance(found, Refused):
         return found
-    return backed_off(look, found, METHOD) or found
+    return _held_back(look, found) or found
+
+
+def _held_back(look: Look, removal: Removal) -> Refused | None:
+    return backed_off(look, removal, METHOD) or stranding.about(look, removal, is_for_price=True)
 
 
 def reason_of(one: Candidate) -> str:

@@ -24,6 +24,7 @@ from unmoor.policy import (
     candidates,
     pool_bounds,
     rolling,
+    stranding,
 )
 from unmoor.policy.candidates import BLOCKED
 from unmoor.policy.command import Candidate, Found, Judged, Proposal, proposal, refused
@@ -96,7 +97,9 @@ def _held_back(look: Look, way: Way, candidate: Candidate, outcome: Outcome) -> 
     if words := pool_bounds.why_not_launched(look, [candidate], outcome.machines):
         return Refused(Reason.POOL_BOUND, words)
     removal = Removal((candidate,), outcome.plan, None, None)
-    return backed_off(look, removal, way.method)
+    return backed_off(look, removal, way.method) or stranding.about(
+        look, removal, is_for_price=False
+    )
 
 
 def _hopeless(look: Look, way: Way, allowed: Sequence[Candidate]) -> dict[str, Verdict]:

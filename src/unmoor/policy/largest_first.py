@@ -20,16 +20,15 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from unmoor.engine.requests import Requests
-from unmoor.engine.weights import weight_of
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Asked
 from unmoor.model.pod import Pod
-from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.policy import methods
+from unmoor.policy.binding import size_of
 from unmoor.policy.drain import Plan, tier_of
 
 LIMIT_S = 60.0
@@ -57,17 +56,6 @@ def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
     node = view.node(pod.node_name)
     command = view.disruption(node.disruption) if node is not None else None
     return command is not None and command.is_running and _is_on(view, command, moment)
-
-
-def size_of(pod: Pod, known: Requests | None = None) -> int:
-    """Return how large a pod is (``weight_of``); 0 where nobody can read it.
-
-    ``known``: what other pods were found to ask.
-    """
-    try:
-        return weight_of(pod, (known or Requests()).of(pod))
-    except QuantityError:
-        return 0
 
 
 def _is_on(view: View, command: Disruption, moment: Moment) -> bool:

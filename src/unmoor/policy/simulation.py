@@ -139,13 +139,15 @@ class Simulation:
 
     def with_cordoned(self, nodes: Collection[str]) -> Simulation:
         """Return the same, as if these nodes were cordoned. It is built anew: ask seldom."""
-        scene = self._what_if.scene
-        places = tuple(
+        return self.with_places(
             msgspec.structs.replace(one, is_cordoned=True) if one.name in nodes else one
-            for one in scene.places
+            for one in self.scene.places
         )
-        what_if = _following(None, msgspec.structs.replace(scene, places=places), self._what_if)
-        return Simulation(what_if, self.types, self._gone)
+
+    def with_places(self, places: Iterable[Place]) -> Simulation:
+        """Return the same with these places instead of its own. It is built anew: ask seldom."""
+        scene = msgspec.structs.replace(self.scene, places=tuple(places))
+        return Simulation(_following(None, scene, self._what_if), self.types, self._gone)
 
     def with_promised(self, places: Mapping[Key, str]) -> Simulation:
         """Return the same, where these pods try these nodes first. It is built anew: ask seldom."""

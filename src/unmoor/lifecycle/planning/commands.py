@@ -6,7 +6,7 @@ Must not: choose a command.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import partial
 from math import ceil
 
@@ -15,7 +15,7 @@ from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.document import BudgetUse, Move, Risk, RiskKind
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources
-from unmoor.model.base import with_meta
+from unmoor.model.base import Key, key_of, with_meta
 from unmoor.model.duration import format_duration
 from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.node import Node
@@ -101,6 +101,17 @@ def carried_out(
         start_seconds=round(start_s),
         duration_seconds=duration_s,
     )
+
+
+def stranded_risks(command: document.Command, stranded: Container[Key]) -> Iterator[Risk]:
+    """Yield a risk for each moved pod that has a node when packed, and none by the scores."""
+    for move in command.moves:
+        if key_of(move.pod) in stranded:
+            message = (
+                f"it fits on {move.to} if all pods move as listed, but kube-scheduler is expected "
+                "to place the others so that no node takes it"
+            )
+            yield Risk(RiskKind.MAY_STAY_PENDING, move.pod, message)
 
 
 def described(

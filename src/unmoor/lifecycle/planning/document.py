@@ -95,6 +95,7 @@ class RiskKind(StrEnum):
     PREFERENCE_GIVEN_UP = "preference-given-up"
     MAY_RETURN = "may-return"
     NO_PLACE = "no-place"
+    MAY_STAY_PENDING = "may-stay-pending"
 
 
 class Risk(Part):

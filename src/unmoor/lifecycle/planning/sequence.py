@@ -97,7 +97,8 @@ class Sequence:
             start_s = world.moment.mono - began.mono
             is_estimate = bool(number or self.arrivals.seen)
             done = commands.carried_out(world, command, start_s, is_estimate=is_estimate)
-            yield replace(done, reserved=_reserved(self._guests, command, done))
+            risks = (*commands.stranded_risks(done, self._destinations.stranded), *done.risks)
+            yield replace(done, risks=risks, reserved=_reserved(self._guests, command, done))
         self._stop(f"stopped after {counted(steps, 'command')}; more may pay: raise --steps")
 
     def _look(self) -> Look:

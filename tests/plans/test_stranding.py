@@ -1,0 +1,66 @@
+"""No method moves a pod whose required peer the scheduler would put out of its reach."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.app.small_dumps import kept, node, pod, surveyed
+from tests.plans.against_run import Trial
+from tests.plans.dumps import random_dump
+from unmoor.lifecycle.planning.projection import Projection
+from unmoor.lifecycle.planning.sequence import Scope, Sequence
+from unmoor.model import names
+from unmoor.policy import candidates, consolidation, stranding
+from unmoor.policy.look import Look
+from unmoor.policy.removal import Removal, removal_of
+from unmoor.policy.verdict import Method, Reason
+
+
+@pytest.mark.parametrize(
+    ("key", "is_for_price", "is_held"),
+    [
+        (names.HOSTNAME, True, True),
+        (names.HOSTNAME, False, True),
+        (names.ZONE, True, True),
+        (names.ZONE, False, False),  # A new machine in the peer's zone takes it.
+        (names.OS, True, False),
+    ],
+)
+def test_the_peer_goes_to_an_emptier_node_that_is_too_small_for_both(
+    tmp_path: Path, key: str, is_for_price: bool, is_held: bool
+) -> None:
+    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": "db"}}}
+    near = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    nodes = [node("old", "m5.4xlarge"), node("large", "m5.4xlarge"), kept("small")]
+    for one, zone in zip(nodes, "aab", strict=True):
+        one["metadata"]["labels"] |= {names.ZONE: f"us-east-1{zone}", names.OS: "linux"}
+    pods = [pod("db-0", "old"), pod("web-0", "old", "2", affinity=near), pod("x-0", "large", "13")]
+    survey = surveyed(tmp_path, *nodes, *pods)
+    look = Look(survey.store, survey.moment)
+    found = candidates.find(look.view, Method.CONSOLIDATION, consolidation.wants, look.moment)
+    removal = removal_of(look, [one for one in found.candidates if one.node.name == "old"])
+    assert isinstance(removal, Removal)
+    assert set(removal.plan.placements.values()) == {"large"}
+    refused = stranding.about(look, removal, is_for_price=is_for_price)
+    assert (refused is not None) == is_held
+    if refused:
+        assert all(one in refused.message for one in ("web-0", "db-0", "node small"))
+
+
+def test_a_drifted_node_that_is_held_says_why(tmp_path: Path) -> None:
+    survey = surveyed(tmp_path, *random_dump(195))
+    scope = Scope(methods=frozenset({Method.DRIFT}))
+    sequence = Sequence(Projection(survey.store, survey.moment), scope)
+    assert not list(sequence)
+    (told,) = (one for one in sequence.verdicts if "would stay Pending" in one.message)
+    assert (told.reason, told.event) == (Reason.NO_PLACE, "DeprovisioningBlocked")
+
+
+@pytest.mark.parametrize("seed", [135, 195], ids=["consolidation", "drift"])
+def test_every_moved_pod_runs_again(tmp_path: Path, seed: int) -> None:
+    trial = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False)
+    assert trial.compare().is_equal
+    assert {one.status.message for one in trial.commands.values()} == {""}
+    assert not list(trial.world.stage.store.pods_without_node())
