@@ -29,12 +29,12 @@ from unmoor.policy.verdict import Method, Reason
     ],
 )
 def test_the_peer_goes_to_an_emptier_node_that_is_too_small_for_both(
-    tmp_path: Path, key: str, is_for_price: bool, is_held: bool
+    tmp_path: Path, key: str, *, is_for_price: bool, is_held: bool
 ) -> None:
     term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": "db"}}}
     near = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     nodes = [node("old", "m5.4xlarge"), node("large", "m5.4xlarge"), kept("small")]
-    for one, zone in zip(nodes, "aab", strict=True):
+    for one, zone in zip(nodes, "bab", strict=True):
         one["metadata"]["labels"] |= {names.ZONE: f"us-east-1{zone}", names.OS: "linux"}
     pods = [pod("db-0", "old"), pod("web-0", "old", "2", affinity=near), pod("x-0", "large", "13")]
     survey = surveyed(tmp_path, *nodes, *pods)
