@@ -73,19 +73,22 @@ class Checkers:
     def _observe(self, _resource: Resource[Any], entry: Entry) -> None:
         act = self._witness.acting
         if act is not None:
-            allowed = self.allowances
-            blind_s = self.hung_s(act.who) + allowed.unseen_s
-            allowed.blind_s = max(allowed.blind_s, blind_s)
-            for name, rule in _RULES_OF.get(entry.obj.get("kind", ""), ()):
-                self._apply(name, rule, act, entry)
-            self._say("nothing-that-is-not-ours", not_ours(self.truth, act, entry), act, entry)
-            for one in self._voluntary:
-                self._say(one.name, one.broken(entry, act.who), act, entry)
+            self._judge(act, entry)
         who = act.who if act is not None else ""
         self.past.note(entry, who)
         for one in self._voluntary:
             one.note(entry, who)
         self.truth.note(entry, who)
+
+    def _judge(self, act: Act, entry: Entry) -> None:
+        allowed = self.allowances
+        blind_s = self.hung_s(act.who) + allowed.unseen_s
+        allowed.blind_s = max(allowed.blind_s, blind_s)
+        for name, rule in _RULES_OF.get(entry.obj.get("kind", ""), ()):
+            self._apply(name, rule, act, entry)
+        self._say("nothing-that-is-not-ours", not_ours(self.truth, act, entry), act, entry)
+        for one in self._voluntary:
+            self._say(one.name, one.broken(entry, act.who), act, entry)
 
     def _apply(self, name: str, rule: Rule, act: Act, entry: Entry) -> None:
         self._say(name, rule(self, act, entry), act, entry)
@@ -214,7 +217,7 @@ def _finalizer_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
         yield f"its instance {true.name(instance)} runs and was not told to go"
 
 
-def _cordon_of_a_person_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
+def cordon_of_a_person_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
     """R27."""
     del act
     old, new = entry.old, entry.obj
@@ -340,7 +343,7 @@ _RULES_OF: dict[str, tuple[tuple[str, Rule], ...]] = {
     ),
     "Node": (
         ("the-finalizer-holds", _finalizer_stays),
-        ("a-cordon-of-a-person-stays", _cordon_of_a_person_stays),
+        ("a-cordon-of-a-person-stays", cordon_of_a_person_stays),
         ("a-node-goes-for-a-reason", _node_goes_for_a_reason),
     ),
     "Machine": (

@@ -12,14 +12,17 @@ from collections.abc import Iterator, Mapping
 
 from unmoor.sim.draws import KINDS_OF_FAULTS
 from unmoor.sim.methods import METHODS
+from unmoor.sim.shutdowns.draws import OUTAGES, OUTCOMES
 
 DELETING = ("Pending", "Deleting", "Settling", "Succeeded", "Cancelled")
 """How far a command that only deletes can come, in this order."""
 REPLACING = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "Cancelled")
 
 
-def expected() -> list[str]:
-    """Return everything that enough worlds must meet."""
+def expected(*, shutdowns: bool = False) -> list[str]:
+    """Return everything that enough worlds, or enough shutdown worlds, must meet."""
+    if shutdowns:
+        return [*(f"outcomes {what}" for what in OUTCOMES), *OUTAGES, *KINDS_OF_FAULTS]
     found: list[str] = []
     for method, row in METHODS.items():
         found += [f"{method}/delete {phase}" for phase in DELETING]
@@ -27,17 +30,16 @@ def expected() -> list[str]:
     return [*found, *KINDS_OF_FAULTS]
 
 
-def never_met(met: Mapping[str, int]) -> list[str]:
+def never_met(met: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:
     """Return what is expected and was not met."""
-    return [what for what in expected() if not met.get(what)]
+    return [what for what in expected(shutdowns=shutdowns) if not met.get(what)]
 
 
-def lines(met: Mapping[str, int]) -> Iterator[str]:
+def lines(met: Mapping[str, int], *, shutdowns: bool = False) -> Iterator[str]:
     """Say it for people: a line for each kind of command, one for the faults."""
     said: dict[str, list[str]] = {}
-    for what in expected():
-        kind, _, phase = (
-            what.partition(" ") if what not in KINDS_OF_FAULTS else ("faults", "", what)
-        )
+    for what in expected(shutdowns=shutdowns):
+        is_fault = what in KINDS_OF_FAULTS or what in OUTAGES
+        kind, _, phase = ("faults", "", what) if is_fault else what.partition(" ")
         said.setdefault(kind, []).append(f"{phase} {met.get(what, 0):,}")
     yield from (f"{kind}: {', '.join(counts)}" for kind, counts in said.items())

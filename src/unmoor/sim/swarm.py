@@ -11,7 +11,7 @@ Must not: know any adapter; the cloud and its types are handed in.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 
 import msgspec
 
@@ -87,13 +87,13 @@ def run_seed(
     drawn = draw(seed, sorted(types))
 
     async def play() -> SeedResult:
-        return await _Run(drawn, hours * 3600.0, cloud, types, meddling or Meddling()).play()
+        return await Run(drawn, hours * 3600.0, cloud, types, meddling or Meddling()).play()
 
     return virtual.run(play())
 
 
-class _Run:
-    """One world in the making."""
+class Run:
+    """One world in the making. A subclass is another family of worlds (``shutdowns``)."""
 
     def __init__(
         self,
@@ -103,6 +103,7 @@ class _Run:
         types: Mapping[str, InstanceType],
         meddling: Meddling,
     ) -> None:
+        """Faults and people act for ``seconds``; nothing moves before ``play``."""
         self._draw = drawn
         self._seconds = seconds
         delays = PATIENT if drawn.demands.boot_s is None else _slow(drawn.demands.boot_s)
@@ -118,7 +119,7 @@ class _Run:
         self._allowances = Allowances(
             unseen_s=_unseen_s(drawn), blind_s=_blind_s(drawn), respect_s=_respect_s(drawn)
         )
-        self._checkers = Checkers(self._truth, self._witness, self._allowances)
+        self._checkers = self._new_checkers()
         self._people = People(self._world.api, self._world.clock, drawn, self._allowances)
         self._crew = Crew(self._world, drawn, cloud, self._witness, self._checkers, meddling)
         self._shortages = Shortages(self._world.api, self._world.clock, drawn.demands.shortages)
@@ -137,6 +138,32 @@ class _Run:
             finally:
                 await self._crew.stop()
         return self.result(next(iter(self._checkers.breaches), None))
+
+    # What a family of worlds may extend.
+
+    def _new_checkers(self) -> Checkers:
+        return Checkers(self._truth, self._witness, self._allowances)
+
+    def _acts(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
+        return {
+            "people": self._people.run(),
+            "mischief": self._crew.run(end_s),
+            "shortages": self._shortages.run(),
+        }
+
+    async def _calm(self) -> None:
+        await self._crew.calm()
+        await self._shortages.end()
+        await self._people.settle()
+
+    def _unsettled(self) -> list[tuple[str, str, Ref]]:
+        return settled.unsettled(self._truth, self._checkers.past)
+
+    def _faults(self) -> Mapping[str, int]:
+        return self._crew.weather()
+
+    def _preface(self, _breach: Breach) -> Iterable[str]:
+        return self._draw.lines()
 
     # The three parts of a world's life.
 
@@ -162,11 +189,7 @@ class _Run:
 
     async def _live(self) -> None:
         end = self._time_s() + self._seconds
-        acts = (
-            asyncio.create_task(self._people.run(), name="people"),
-            asyncio.create_task(self._crew.run(end), name="mischief"),
-            asyncio.create_task(self._shortages.run(), name="shortages"),
-        )
+        acts = [asyncio.create_task(act, name=name) for name, act in self._acts(end).items()]
         try:
             await self._until(lambda: bool(self._checkers.breaches), self._seconds)
         finally:
@@ -179,14 +202,12 @@ class _Run:
     async def _settle(self) -> None:
         if self._checkers.breaches:
             return
-        await self._crew.calm()
-        await self._shortages.end()
-        await self._people.settle()
+        await self._calm()
         self._nodes = sum(1 for _ in self._truth.all("Node"))
         await self._until(
             lambda: bool(self._checkers.breaches) or self._is_quiet(), LIVENESS_LIMIT_S
         )
-        for rule, message, ref in settled.unsettled(self._truth, self._checkers.past):
+        for rule, message, ref in self._unsettled():
             self._checkers.breach(rule, message, ref)
         if not self._checkers.breaches and not self._is_quiet():
             self._checkers.breach("unmoor-comes-to-rest", "it goes on writing")
@@ -211,7 +232,7 @@ class _Run:
 
     def _is_quiet(self) -> bool:
         has_rested = self._time_s() - self._witness.last_effect_s >= QUIET_S
-        return has_rested and not settled.unsettled(self._truth, self._checkers.past)
+        return has_rested and not self._unsettled()
 
     # Those who are not ours.
 
@@ -249,7 +270,7 @@ class _Run:
 
     def result(self, breach: Breach | None) -> SeedResult:
         """Say what came of it."""
-        faults = self._crew.weather()
+        faults = self._faults()
         told = ", ".join(f"{what} {n}" for what, n in sorted(faults.items())) or "none"
         writes = self._witness.writes
         begun = sorted(self._truth.commands.items())
@@ -282,7 +303,7 @@ class _Run:
         )
 
     def _story(self, breach: Breach) -> str:
-        lines = [*self._draw.lines(), f"seed={self._draw.seed} {breach}"]
+        lines = [*self._preface(breach), f"seed={self._draw.seed} {breach}"]
         keys = self._keys_of(breach.about)
         for member in self._crew.members:
             records = [one for one in member.story.all() if _concerns(one, keys)]

@@ -63,6 +63,7 @@ class Seeds(click.ParamType[range]):
         "unmoor swarm --seeds 1-200",
         "unmoor swarm --seeds 48 --hours 4",
         "unmoor swarm -j 8",
+        "unmoor swarm --shutdowns --hours 0.5",
     ),
 )
 @click.option(
@@ -88,8 +89,13 @@ class Seeds(click.ParamType[range]):
     is_flag=True,
     help="Say how often each method, phase and fault was met, and fail if one never was.",
 )
+@click.option(
+    "--shutdowns",
+    is_flag=True,
+    help="Play the worlds of node shutdown: power cuts, partitions, reboots and attached volumes.",
+)
 @output_option
-def swarm(seeds: range, hours: float, jobs: int | None, coverage: bool, output: str) -> None:  # noqa: FBT001
+def swarm(*, seeds: range, hours: float, jobs: int | None, coverage: bool, shutdowns: bool, output: str) -> None:
     """Rehearse random clusters and faults in virtual time, and check every rule all the while.
 
     A seed that breaks a rule prints its story and the command that replays it.
@@ -97,15 +103,15 @@ def swarm(seeds: range, hours: float, jobs: int | None, coverage: bool, output: 
     digest = hashlib.sha256()
     failed: list[int] = []
     met: Counter[str] = Counter()
-    for result in _results(seeds, hours, jobs or os.cpu_count() or 1):
+    for result in _results(seeds, hours, jobs or os.cpu_count() or 1, shutdowns=shutdowns):
         digest.update(f"{result.seed} {result.trace_hash}\n".encode())
         met.update(result.met)
         if not result.ok:
             failed.append(result.seed)
         if output == "json":
-            print_json(_as_json(result, hours))
+            print_json(_as_json(result, hours, shutdowns=shutdowns))
         else:
-            tell(result, hours)
+            tell(result, hours, shutdowns=shutdowns)
     summary = (
         f"{counted(len(seeds), 'seed')}, {len(failed)} failed, trace {digest.hexdigest()[:16]}"
     )
@@ -113,50 +119,52 @@ def swarm(seeds: range, hours: float, jobs: int | None, coverage: bool, output: 
         told = {"seeds": len(seeds), "failed": failed, "trace_hash": digest.hexdigest()}
         print_json({**told, "met": dict(sorted(met.items()))} if coverage else told)
     else:
-        for line in _met(met) if coverage else ():
+        for line in _met(met, shutdowns=shutdowns) if coverage else ():
             click.echo(line)
         click.echo(summary)
     if failed:
         named = ", ".join(str(seed) for seed in failed)
         raise Failure(f"seeds that broke a rule: {named}; each story above ends with its replay")
     if coverage:
-        _fail_for_want_of(met)
+        _fail_for_want_of(met, shutdowns=shutdowns)
 
 
-def _met(met: Mapping[str, int]) -> Iterator[str]:
+def _met(met: Mapping[str, int], *, shutdowns: bool) -> Iterator[str]:
     from unmoor.sim import coverage  # noqa: PLC0415 - the overview does not need it
 
-    yield from coverage.lines(met)
+    yield from coverage.lines(met, shutdowns=shutdowns)
 
 
-def _fail_for_want_of(met: Mapping[str, int]) -> None:
+def _fail_for_want_of(met: Mapping[str, int], *, shutdowns: bool) -> None:
     from unmoor.sim import coverage  # noqa: PLC0415 - the overview does not need it
 
-    if missing := coverage.never_met(met):
-        remedy = "play more seeds, or draw it more often (sim/draws.py, sim/terms.py)"
+    if missing := coverage.never_met(met, shutdowns=shutdowns):
+        where = "sim/shutdowns/draws.py" if shutdowns else "sim/draws.py, sim/terms.py"
+        remedy = f"play more seeds, or draw it more often ({where})"
         raise Failure(f"no world has met {', '.join(missing)}: {remedy}")
 
 
-def _results(seeds: range, hours: float, jobs: int) -> Iterator[SeedResult]:
+def _results(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Iterator[SeedResult]:
     """The results in the order of the seeds."""
     processes = min(jobs, len(seeds))
     if processes == 1:
-        yield from (_live_through(seed, hours) for seed in seeds)
+        yield from (_live_through(seed, hours, shutdowns=shutdowns) for seed in seeds)
         return
     with _workers(processes) as pool:
         waiting: list[Future[SeedResult]] = []
         for seed in seeds:
-            waiting.append(pool.submit(_live_through, seed, hours))
+            waiting.append(pool.submit(_live_through, seed, hours, shutdowns=shutdowns))
             if len(waiting) >= processes * AHEAD:
                 yield waiting.pop(0).result()
         yield from (future.result() for future in waiting)
 
 
-def _live_through(seed: int, hours: float) -> SeedResult:
+def _live_through(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
     """One world, on the simulated cloud; runs in a process of the pool."""
     from unmoor.app import logs  # noqa: PLC0415 - the overview does not need it
     from unmoor.cloud.catalogue import ec2_types  # noqa: PLC0415
     from unmoor.cloud.simulated import SimulatedCloud  # noqa: PLC0415
+    from unmoor.sim.shutdowns.run import run_shutdown_seed  # noqa: PLC0415
     from unmoor.sim.swarm import SeedResult, run_seed  # noqa: PLC0415
 
     # What unmoor has to complain about in a rehearsal is in the story.
@@ -164,7 +172,8 @@ def _live_through(seed: int, hours: float) -> SeedResult:
     types = {one.name: one for one in ec2_types()}
     try:
         with _without_collection():
-            return run_seed(seed, hours, cloud=SimulatedCloud, types=types)
+            play = run_shutdown_seed if shutdowns else run_seed
+            return play(seed, hours, cloud=SimulatedCloud, types=types)
     except Exception as error:  # noqa: BLE001 - the other seeds go on, and this one is told
         summary = f"seed={seed} crashed: {type(error).__name__}: {error}"
         return SeedResult(seed, ok=False, summary=summary, trace_hash="", story=format_exc())
@@ -202,24 +211,25 @@ def _leave_interrupts_to_the_parent() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
-def tell(result: SeedResult, hours: float) -> None:
+def tell(result: SeedResult, hours: float, *, shutdowns: bool = False) -> None:
     """Print what came of one seed; a failure with its story and its replay."""
     click.echo(result.summary)
     if not result.ok:
-        for line in _lines(result, hours):
+        for line in _lines(result, hours, shutdowns=shutdowns):
             click.echo(line)
 
 
-def _lines(result: SeedResult, hours: float) -> Iterable[str]:
+def _lines(result: SeedResult, hours: float, *, shutdowns: bool) -> Iterable[str]:
     yield from result.story.splitlines()
-    yield f"replay: {_replay(result, hours)}"
+    yield f"replay: {_replay(result, hours, shutdowns=shutdowns)}"
 
 
-def _replay(result: SeedResult, hours: float) -> str:
-    return f"unmoor swarm --seeds {result.seed} --hours {hours:g}"
+def _replay(result: SeedResult, hours: float, *, shutdowns: bool) -> str:
+    family = " --shutdowns" if shutdowns else ""
+    return f"unmoor swarm{family} --seeds {result.seed} --hours {hours:g}"
 
 
-def _as_json(result: SeedResult, hours: float) -> dict[str, object]:
+def _as_json(result: SeedResult, hours: float, *, shutdowns: bool) -> dict[str, object]:
     told: dict[str, object] = {
         "seed": result.seed,
         "ok": result.ok,
@@ -227,5 +237,5 @@ def _as_json(result: SeedResult, hours: float) -> dict[str, object]:
         "trace_hash": result.trace_hash,
     }
     if not result.ok:
-        told |= {"story": result.story, "replay": _replay(result, hours)}
+        told |= {"story": result.story, "replay": _replay(result, hours, shutdowns=shutdowns)}
     return told

@@ -9,7 +9,7 @@ Must not: decide order or time (``lifecycle.shutdown``), or delete a pod.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import msgspec
@@ -68,6 +68,8 @@ class KubeletShutdown:
 
     def __init__(self, kubelets: Kubelets, name: str) -> None:
         """No pod is being killed yet."""
+        self.on_kill: Callable[[str, str], None] = lambda _namespace, _name: None
+        """Called when the kill of a pod starts."""
         self._kubelets = kubelets
         self._stage = kubelets.stage
         self._name = name
@@ -125,6 +127,7 @@ class KubeletShutdown:
         current = self._stage.store.get(PODS, pod.name, pod.namespace)
         if current is None or current.uid != pod.uid:
             return
+        self.on_kill(pod.namespace, pod.name)
         sigkill_at = self._stage.clock.now().after(schedule.effective_grace_s(current, grace_s))
         kill = self._kills.setdefault(pod.uid, _Kill(sigkill_at))
         kill.sigkill_at = min(kill.sigkill_at, sigkill_at)

@@ -1,0 +1,129 @@
+"""One seed, one shutdown world, and what must finally hold in it.
+
+The calm has two parts. While machines that are off stay off, the automation must free their
+stateful pods. Then all are powered on: stateful pods run, locks are held, and no mark is left.
+
+Must not: know any adapter, or import policy or lifecycle.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from functools import cached_property
+
+from unmoor.model import names
+from unmoor.model.base import Ref
+from unmoor.model.instance import InstanceType
+from unmoor.model.kinds import NODES, PODS
+from unmoor.runtime.ports import Api, Cloud
+from unmoor.sim import truth as true
+from unmoor.sim import virtual
+from unmoor.sim.checkers import Breach
+from unmoor.sim.draws import APPS
+from unmoor.sim.mischief import Meddling
+from unmoor.sim.shutdowns import draws
+from unmoor.sim.shutdowns.checkers import ShutdownCheckers
+from unmoor.sim.shutdowns.outages import Outages
+from unmoor.sim.shutdowns.truth import is_true, phase, taints
+from unmoor.sim.swarm import Run, SeedResult
+
+HALTED_S = 90.0
+"""By then a shutdown that was under way has ended."""
+RESCUE_LIMIT_S = 900.0
+"""Enough for a hung watch to be given up, a toleration of 5 minutes, and the back-offs."""
+
+
+def run_shutdown_seed(
+    seed: int, hours: float, *, cloud: Callable[[Api], Cloud], types: Mapping[str, InstanceType]
+) -> SeedResult:
+    """Live through one seed: ``hours`` of outages and faults, then the calm."""
+    drawn = draws.draw(seed, sorted(types))
+
+    async def play() -> SeedResult:
+        return await _ShutdownRun(drawn, hours * 3600.0, cloud, types, Meddling()).play()
+
+    return virtual.run(play())
+
+
+class _ShutdownRun(Run):
+    _checkers: ShutdownCheckers
+
+    @cached_property
+    def _outages(self) -> Outages:
+        return Outages(self._crew, self._checkers)
+
+    def _new_checkers(self) -> ShutdownCheckers:
+        return ShutdownCheckers(self._truth, self._witness, self._allowances, self._draw.settings)
+
+    async def _raise_cluster(self) -> None:
+        await self._people.apply(*draws.classes())
+        await super()._raise_cluster()
+
+    def _acts(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
+        return {**super()._acts(end_s), "outages": self._outages.run()}
+
+    async def _calm(self) -> None:
+        await super()._calm()
+        self._outages.calm()
+        await self._world.clock.sleep(HALTED_S)
+        if self._draw.settings[draws.AUTOMATION] == "true":
+            await self._until(lambda: not any(self._stranded()), RESCUE_LIMIT_S)
+            for pod, node in self._stranded():
+                message = f"pod {pod} is still bound to {node}, which is powered off"
+                self._checkers.breach("stateful-pods-leave-dead-nodes", message, NODES.ref(node))
+        await self._outages.repair()
+
+    def _stranded(self) -> Iterator[tuple[str, str]]:
+        """(pod, node), except where a person has taken over (R75)."""
+        for node in filter(self._truth.is_ours, self._truth.all("Node")):
+            name = true.name(node)
+            is_off = phase(self._truth.get("Instance", name)) == "Stopped"
+            if is_off and name not in self._outages.overridden:
+                for pod in self._truth.pods_on(name):
+                    if true.controller_of(pod).get("kind") == "StatefulSet":
+                        yield true.name(pod), name
+
+    def _unsettled(self) -> list[tuple[str, str, Ref]]:
+        return [*self._unsettled_nodes(), *super()._unsettled(), *self._missing_pods()]
+
+    def _unsettled_nodes(self) -> Iterator[tuple[str, str, Ref]]:
+        for node in self._truth.all("Node"):
+            name, ref = true.name(node), NODES.ref(true.name(node))
+            marks = {
+                "the out-of-service taint": bool(taints(node)),
+                "the taint's record": names.OUT_OF_SERVICE_RECORD in true.marks_of(node),
+                "the agent's taint": bool(taints(node, names.SHUTTING_DOWN)),
+                "the agent's condition": is_true(node, "ShuttingDown"),
+            }
+            if not is_true(node, "Ready"):
+                yield "nodes-are-ready-again", f"node {name} is not Ready", ref
+            elif left := ", ".join(what for what, is_there in marks.items() if is_there):
+                yield "no-mark-on-a-healthy-node", f"node {name} still has {left}", ref
+            manager = self._outages.managers.get(name)
+            if manager is not None and (locks := len(manager.host.logind.locks)) != 1:
+                yield "the-lock-is-held-again", f"node {name} has {locks} inhibitor locks", ref
+
+    def _missing_pods(self) -> Iterator[tuple[str, str, Ref]]:
+        """A pod may stay unscheduled where limits forbid a machine: ``pods-find-a-place`` knows."""
+        for owner in self._truth.all("StatefulSet"):
+            for ordinal in range(owner["spec"]["replicas"]):
+                name = f"{true.name(owner)}-{ordinal}"
+                pod = self._truth.get("Pod", name, APPS)
+                is_up = pod is not None and is_true(pod, "Ready") and not true.is_deleting(pod)
+                if not is_up and not (pod and true.has_found_no_place(pod)):
+                    yield "stateful-pods-run-again", f"pod {name} is not Ready", PODS.ref(name, APPS)
+
+    def _faults(self) -> Mapping[str, int]:
+        outages = Counter(what for _, _, what in self._outages.log if what in draws.OUTAGES)
+        return {**super()._faults(), **outages}
+
+    def _preface(self, breach: Breach) -> Iterable[str]:
+        yield from super()._preface(breach)
+        keys = self._keys_of(breach.about)
+        for at_s, node, what in self._outages.log:
+            if node in keys or not keys:
+                yield f"  t={at_s:.1f}s {node}: {what}"
+        for node, manager in self._outages.managers.items():
+            for line in manager.host.records.lines if node in keys else ():
+                yield f"  {node} logged: {line.message} {line.detail}"
