@@ -13,6 +13,8 @@ STAMP := $(VENV)/.installed
 WORKERS ?= 2
 SEEDS ?= 1-12
 WIDE ?= 1-500
+SHUTDOWN_SEEDS ?= 1-4
+SHUTDOWN_WIDE ?= 1-60
 SEED := $(or $(SEED),$(shell date +%s))
 
 # A copied or moved checkout brings a virtual environment along whose scripts still point to the old
@@ -46,8 +48,9 @@ swarm: $(STAMP) ## Rehearse many seeds in virtual time (SEEDS=1-12)
 	@$(BIN)/unmoor swarm --seeds $(SEEDS)
 
 .PHONY: swarm-wide
-swarm-wide: $(STAMP) ## Rehearse 500 seeds (WIDE=1-500) of an hour, and meet every method, phase and fault
+swarm-wide: $(STAMP) ## Rehearse 500 seeds (WIDE=1-500) and 60 shutdown worlds; meet every method, phase and fault
 	@$(BIN)/unmoor swarm --seeds $(WIDE) --hours 1 --jobs $(WORKERS) --coverage
+	@$(BIN)/unmoor swarm --shutdowns --seeds $(SHUTDOWN_WIDE) --hours 0.5 --jobs $(WORKERS) --coverage
 
 ##@ Work on it
 
@@ -95,6 +98,7 @@ docs-check: $(STAMP) ## Gate: generated pages are what the code says
 .PHONY: swarm-twice
 swarm-twice: $(STAMP) ## Gate: same seed, same story, whatever PYTHONHASHSEED is
 	@$(PY) hack/swarm_twice.py --seeds $(SEEDS)
+	@$(PY) hack/swarm_twice.py --seeds $(SHUTDOWN_SEEDS) --shutdowns --hours 0.5
 
 .PHONY: docs
 docs: $(STAMP) ## Write the generated pages again

@@ -4,7 +4,7 @@ A set or a dict of strings whose order reaches a decision shows up here and nowh
 each seed a digest of every write is compared: when, who, what. The first line that differs is the
 report.
 
-    python hack/swarm_twice.py --seeds 1-12
+    python hack/swarm_twice.py --seeds 1-12 [other options of `unmoor swarm`]
 """
 
 import argparse
@@ -19,10 +19,10 @@ LIMIT_S = 600
 UNMOOR = Path(sys.executable).with_name("unmoor")
 
 
-def start(seeds: str, hash_seed: str) -> subprocess.Popen[str]:
+def start(seeds: str, hash_seed: str, options: list[str]) -> subprocess.Popen[str]:
     """Start one swarm; the two run side by side, on the two cores a machine of ours has."""
     return subprocess.Popen(
-        [str(UNMOOR), "swarm", "--seeds", seeds, "--jobs", "1", "--output", "json"],
+        [str(UNMOOR), "swarm", "--seeds", seeds, "--jobs", "1", "--output", "json", *options],
         env={**os.environ, "PYTHONHASHSEED": hash_seed, "NO_COLOR": "1", "COLUMNS": "100"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -33,9 +33,10 @@ def start(seeds: str, hash_seed: str) -> subprocess.Popen[str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description="Compare one swarm under two hash seeds.")
     parser.add_argument("--seeds", default="1-12", help="range of seeds, as in `unmoor swarm`")
-    seeds = parser.parse_args().seeds
+    known, options = parser.parse_known_args()
+    seeds = known.seeds
 
-    runs = [start(seeds, hash_seed) for hash_seed in HASH_SEEDS]
+    runs = [start(seeds, hash_seed, options) for hash_seed in HASH_SEEDS]
     try:
         stories = [run.communicate(timeout=LIMIT_S)[0].splitlines() for run in runs]
     finally:

@@ -95,7 +95,9 @@ class Seeds(click.ParamType[range]):
     help="Play the worlds of node shutdown: power cuts, partitions, reboots and attached volumes.",
 )
 @output_option
-def swarm(*, seeds: range, hours: float, jobs: int | None, coverage: bool, shutdowns: bool, output: str) -> None:
+def swarm(
+    *, seeds: range, hours: float, jobs: int | None, coverage: bool, shutdowns: bool, output: str
+) -> None:
     """Rehearse random clusters and faults in virtual time, and check every rule all the while.
 
     A seed that breaks a rule prints its story and the command that replays it.

@@ -180,7 +180,9 @@ class Outages:
         if name in self.managers:
             host, is_bus = self.managers[name].host, bool(self._dice.randrange(2))
             self._note(name, "bus lost" if is_bus else "agent restart")
-            (host.drop_bus if is_bus else host.restart_agent)(self._dice.choice((0.5, 5.0, UNHEARD_S)))
+            (host.drop_bus if is_bus else host.restart_agent)(
+                self._dice.choice((0.5, 5.0, UNHEARD_S))
+            )
 
     # People, who do not check that the machine is off.
 

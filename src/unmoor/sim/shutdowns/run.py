@@ -112,7 +112,11 @@ class _ShutdownRun(Run):
                 pod = self._truth.get("Pod", name, APPS)
                 is_up = pod is not None and is_true(pod, "Ready") and not true.is_deleting(pod)
                 if not is_up and not (pod and true.has_found_no_place(pod)):
-                    yield "stateful-pods-run-again", f"pod {name} is not Ready", PODS.ref(name, APPS)
+                    yield (
+                        "stateful-pods-run-again",
+                        f"pod {name} is not Ready",
+                        PODS.ref(name, APPS),
+                    )
 
     def _faults(self) -> Mapping[str, int]:
         outages = Counter(what for _, _, what in self._outages.log if what in draws.OUTAGES)
