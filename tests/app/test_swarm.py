@@ -55,6 +55,12 @@ def test_a_broken_rule_tells_its_story_and_how_to_replay_it(
     ]
 
 
+def test_a_shutdown_world_is_replayed_as_one(capsys: pytest.CaptureFixture[str]) -> None:
+    command.tell(SeedResult(7, ok=False, summary="", trace_hash=""), 0.5, shutdowns=True)
+
+    assert "replay: unmoor swarm --shutdowns --seeds 7 --hours 0.5" in capsys.readouterr().out
+
+
 def test_json_ends_with_the_combined_hash() -> None:
     told = [json.loads(line) for line in swarm("--seeds", "4", *SHORT, "-o", "json")]
 

@@ -219,6 +219,19 @@ async def test_an_outage_of_the_api_shortens_the_grace() -> None:
 
 
 @in_virtual_time
+async def test_a_pod_with_a_short_grace_is_not_overtaken_during_an_outage_of_the_api() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        await cluster.delete(PODS.ref("web", "default"), 0)
+        await cluster.add_pod("brief", "a", terminationGracePeriodSeconds=5)
+        await cluster.wait(10)
+        back_at = cluster.now_s + 13
+        agent.refusal = lambda _: Unreachable("down") if cluster.now_s < back_at else None
+        await agent.shut_down()
+
+        assert agent.deleted == [("brief", 1), ("dns", 10)]
+
+
+@in_virtual_time
 async def test_the_lock_is_held_until_no_volume_is_in_use() -> None:
     cluster = Cluster()
     await cluster.add_node("a")

@@ -73,7 +73,7 @@ class ApiNode:
             PODS.kind: Query(fields=f"spec.nodeName={self._name}"),
         }
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(driver.run())
+            tasks.create_task(driver.run(is_killer_remote=True))
             tasks.create_task(informer.run((NODES, PODS), queries))
             tasks.create_task(self._recorder.run())
             await informer.wait_synced()

@@ -35,9 +35,15 @@ class ShutdownDriver:
         self._changed = asyncio.Event()
         self._ended = asyncio.Event()
         self._bug: Exception | None = None
+        self._is_killer_remote = False
 
-    async def run(self) -> None:
-        """Run, once, until cancelled. No failure of a port ends it; the lock goes with it."""
+    async def run(self, *, is_killer_remote: bool = False) -> None:
+        """Run, once, until cancelled. No failure of a port ends it; the lock goes with it.
+
+        A remote killer may be unreachable for a while, so no kill of its is given up before the
+        phase ends: higher priorities would overtake a pod that was never told to stop (R73).
+        """
+        self._is_killer_remote = is_killer_remote
         try:
             self._apply(self._first)
             await self._ended.wait()
@@ -118,6 +124,8 @@ class ShutdownDriver:
     async def _attempt(self, call: Call) -> None:
         task, limit_s = asyncio.current_task(), protocol.limit_s(call)
         assert task is not None
+        if self._is_killer_remote and isinstance(call, protocol.Kill) and self.state.run:
+            limit_s = max(limit_s, self.state.run.phase_left_s(self._ports.clock.now()))
 
         def expire() -> None:
             # Not asyncio.timeout: that would wait for a port that ignores its cancellation.

@@ -127,6 +127,10 @@ class Run(Value):
             return earliest(self.stage.until, self.stage.again_at)
         return None if isinstance(self.stage, Finished) else self.stage.until
 
+    def phase_left_s(self, moment: Moment) -> float:
+        """How long the pods that are being killed are still waited for; 0 in other stages."""
+        return self.stage.until - moment.mono if isinstance(self.stage, Killing) else 0.0
+
 
 def begin(
     number: int,

@@ -165,7 +165,10 @@ class Outages:
         (host.reboot if is_reboot else host.power_off)()
         if not is_reboot:
             self._start(self._stay_off(name))
-        await self._pause(1.0, 10.0, 30.0)
+        if self._dice.randrange(3):
+            await self._pause(1.0, 10.0, 30.0)
+        else:  # the lock is released, and the machine has not halted yet
+            await host.logind.going_down.wait()
         if self._dice.randrange(3) == 0:
             await self._disturb(name)
             await self._pause(3.0)
