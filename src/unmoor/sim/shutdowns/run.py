@@ -26,10 +26,12 @@ from unmoor.sim.shutdowns import draws
 from unmoor.sim.shutdowns.checkers import ShutdownCheckers
 from unmoor.sim.shutdowns.outages import Outages
 from unmoor.sim.shutdowns.truth import is_true, phase, taints
-from unmoor.sim.swarm import Run, SeedResult
+from unmoor.sim.swarm import LOOK_S, Run, SeedResult
 
 HALTED_S = 90.0
 """By then a shutdown that was under way has ended."""
+UNLOCKED_S = 90.0
+"""Enough for a manager's restart, a loss of the bus, and the back-off after both."""
 RESCUE_LIMIT_S = 900.0
 """Enough for a hung watch to be given up, a toleration of 5 minutes, and the back-offs."""
 
@@ -47,21 +49,41 @@ def run_shutdown_seed(
 
 
 class _ShutdownRun(Run):
-    _checkers: ShutdownCheckers
+    @cached_property
+    def _rules(self) -> ShutdownCheckers:
+        return ShutdownCheckers(self._truth, self._witness, self._allowances, self._draw.settings)
 
     @cached_property
     def _outages(self) -> Outages:
-        return Outages(self._crew, self._checkers)
+        return Outages(self._crew, self._rules)
 
     def _new_checkers(self) -> ShutdownCheckers:
-        return ShutdownCheckers(self._truth, self._witness, self._allowances, self._draw.settings)
+        return self._rules
 
     async def _raise_cluster(self) -> None:
         await self._people.apply(*draws.classes())
         await super()._raise_cluster()
 
     def _acts(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
-        return {**super()._acts(end_s), "outages": self._outages.run()}
+        return {
+            **super()._acts(end_s),
+            "outages": self._outages.run(),
+            "locks": self._watch_locks(),
+        }
+
+    async def _watch_locks(self) -> None:
+        """Not only in the calm: the next reboot would hide a lock that was never taken again."""
+        since: dict[str, float] = {}
+        while True:
+            await self._world.clock.sleep(LOOK_S)
+            for name, manager in self._outages.managers.items():
+                logind, now_s = manager.host.logind, self._time_s()
+                is_up = manager.host.is_up and self._world.kubelets.plays(name)
+                if logind.locks or logind.is_preparing or not is_up:
+                    since.pop(name, None)
+                elif now_s - since.setdefault(name, now_s) > UNLOCKED_S:
+                    message = f"node {name} has had no inhibitor lock for {UNLOCKED_S:g} s"
+                    self._checkers.breach("the-lock-is-held-again", message, NODES.ref(name))
 
     async def _calm(self) -> None:
         await super()._calm()
