@@ -32,6 +32,15 @@ def test_r3_what_is_noted_before_a_command() -> None:
     assert [(one.kind, one.name, one.ready) for one in moved] == [("ReplicaSet", "web", 2)]
 
 
+@pytest.mark.parametrize("is_ready", [True, False])
+def test_unready_pods_of_a_lost_node_are_noted_but_not_waited_for(*, is_ready: bool) -> None:
+    view = View.of(builders.node(is_ready=is_ready), pod("web-1", is_ready=False))
+    moved = settling.baseline(view, ON_A, NOW)
+
+    assert [(one.name, one.ready) for one in moved] == ([] if is_ready else [("web", 0)])
+    assert settling.unsettled(view, moved) == ()
+
+
 def test_r3_whose_pods_stay_or_are_going_already_is_not_noted() -> None:
     cache = builders.owner("ReplicaSet", "cache")
     view = View.of(

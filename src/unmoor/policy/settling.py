@@ -55,7 +55,9 @@ def baseline(view: View, nodes: Iterable[DisruptedNode], moment: Moment) -> tupl
             uid=owner.uid,
             ready=_ready(view, owner.uid),
         )
-        if moved.ready and not _is_finished(view, moved):
+        # Pods on a lost node may only seem unready. They are not waited for, but they are moved.
+        is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
+        if (moved.ready or is_lost) and not _is_finished(view, moved):
             owners[owner.uid] = moved
     return tuple(sorted(owners.values(), key=lambda one: (one.namespace, one.kind, one.name)))
 
