@@ -17,7 +17,7 @@ from tests.sim.actors.cluster import TYPES_BY_NAME, in_virtual_time
 from unmoor.app.rescuing import Ports, Rescue
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.lifecycle.shutdown.rescue import Request, State
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
 from unmoor.runtime.controller import Options
@@ -213,3 +213,16 @@ async def test_pods_ended_before_and_after_the_cleanup_is_turned_on_are_deleted(
 
             await world.api.patch(*objects.settings(NAMESPACE, unmoor__keptShutdownPods="0"))
             await db.stage.gone(kinds.ref_of(pod), within_s=1)
+
+
+@in_virtual_time
+async def test_an_agents_claim_goes_when_its_cordon_is_lifted_while_the_machine_is_off() -> None:
+    async with story(is_automatic=False) as (world, _, db, _):
+        await db.power(is_on=False)
+        ref, claim = kinds.NODES.ref(db.node), {"annotations": {names.CORDONED: "shutdown"}}
+        for is_cordoned in (True, False):
+            await world.api.patch(ref, {"metadata": claim, "spec": {"unschedulable": is_cordoned}})
+            await elapse(world, 5)
+
+            annotations = world.server.get(ref)["metadata"]["annotations"]
+            assert (names.CORDONED in annotations) == is_cordoned

@@ -67,9 +67,14 @@ def maintain(node: Node, published: str | None) -> Patch | None:
     changes: dict[str, str | None] = {}
     if node.metadata.annotations.get(names.SHUTDOWN_CONFIG) != published:
         changes[names.SHUTDOWN_CONFIG] = published
-    if _is_claimed(node) and not node.is_cordoned:
+    if is_cordon_lifted(node):
         changes[names.CORDONED] = None
     return describe(node, annotations=changes) if changes else None
+
+
+def is_cordon_lifted(node: Node) -> bool:
+    """True when the agent claims a cordon that is no longer there."""
+    return _is_claimed(node) and not node.is_cordoned
 
 
 def _is_claimed(node: Node) -> bool:
