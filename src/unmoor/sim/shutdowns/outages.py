@@ -19,10 +19,11 @@ from unmoor.runtime.ports import ApiError, DeleteOptions
 from unmoor.sim import truth as true
 from unmoor.sim.mischief import Crew
 from unmoor.sim.person import ref_of
-from unmoor.sim.shutdowns.checkers import ShutdownCheckers
+from unmoor.sim.shutdowns.checkers import FORCE_DETACH_S, ShutdownCheckers
 from unmoor.sim.shutdowns.managers import UNHEARD_S, Manager
 from unmoor.sim.shutdowns.truth import is_true, taints
 
+LONG_PARTITION_EVERY = 6
 WATCH_S = 120
 """How long a power-on waits for its awkward moment."""
 
@@ -49,6 +50,8 @@ class Outages:
         weights = [dice.randint(1, most) for most in (10, 1, 5, 14, 2)]
         pause_s = dice.choice((60.0, 120.0, 200.0))
         async with self._tasks:
+            if self._crew.draw.seed % LONG_PARTITION_EVERY == 0:
+                await self._outlast_force_detach()
             while True:
                 self._install()
                 await self._world.clock.sleep(dice.expovariate(1 / pause_s))
@@ -147,6 +150,17 @@ class Outages:
         await self._world.clock.sleep(for_s)
         self._connect(name)
 
+    async def _outlast_force_detach(self) -> None:
+        """A partition that no other outage cuts short: by chance, few reach Kubernetes' timeout."""
+        await self._world.clock.sleep(60.0)
+        mounted, for_s = self._checkers.machines.mounted, FORCE_DETACH_S + 60.0
+        if name := next((one for one, volumes in mounted.items() if volumes), None):
+            self._note(name, "partition")
+            self._world.kubelets.crash(name, for_s)
+            self._note(name, "manual force deletion")
+            await self._force_delete(name)
+            await self._world.clock.sleep(for_s)
+
     def _connect(self, name: str) -> None:
         self._note(name, "connected")
         self._world.kubelets.crash(name, 0.0)
@@ -194,10 +208,7 @@ class Outages:
         what = self._dice.choice(("taint", "taint", "untaint", "force deletion"))
         self._note(name, f"manual {what}")
         if what == "force deletion":
-            for pod in self._truth.pods_on(name):
-                self._checkers.forced_by_hand.add(true.uid(pod))
-                with suppress(ApiError):
-                    await self._world.api.delete(ref_of(pod), DeleteOptions(grace_s=0))
+            await self._force_delete(name)
             return
         if what == "taint":  # as `kubectl taint --overwrite` does
             effect = self._dice.choice(("NoExecute", "NoExecute", "NoSchedule"))
@@ -207,6 +218,12 @@ class Outages:
             await self._pause(120.0, 900.0)
             self._note(name, "manual untaint")
         await self._edit_taints(name, taints(self._node(name)), [])
+
+    async def _force_delete(self, name: str) -> None:
+        for pod in self._truth.pods_on(name):
+            self._checkers.forced_by_hand.add(true.uid(pod))
+            with suppress(ApiError):
+                await self._world.api.delete(ref_of(pod), DeleteOptions(grace_s=0))
 
     async def _edit_taints(self, name: str, removed: list[JSON], added: list[JSON]) -> None:
         if (node := self._node(name)) is not None and (removed or added):
