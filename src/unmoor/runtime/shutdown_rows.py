@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from unmoor.lifecycle.shutdown import cleanup, forced_detach, lifted_cordon, marks, out_of_service
+from unmoor.lifecycle.shutdown import cleanup, forced_detach, out_of_service
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
@@ -31,12 +31,6 @@ def lost_node_of_volume(
 ) -> Iterable[str]:
     """The node that a volume is attached to, when it is not Ready."""
     return lost_node_with_volumes(view, None, view.node(either(old, new).spec.node_name))
-
-
-def uncordoned_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node that its agent cordoned, and somebody else has uncordoned."""
-    del view, old
-    return (new.name,) if new is not None and marks.is_cordon_lifted(new) else ()
 
 
 def owner_of_ended_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
@@ -69,9 +63,6 @@ SHUTDOWN_ROWS: tuple[Reconciler, ...] = (
             Wake("Node", lost_node_with_volumes),
             Wake("VolumeAttachment", lost_node_of_volume, at_start=False),
         ),
-    ),
-    Reconciler(
-        name="lifted-cordon", step=lifted_cordon.advance, wakes=(Wake("Node", uncordoned_node),)
     ),
     Reconciler(
         name="shutdown-cleanup",

@@ -7,6 +7,7 @@
 | has our taint, is not Ready, and its kubelet is back | taint removed: it may keep CNI pods off |
 | has our taint, is not clean, and its machine is on again | taint removed: the proof has lapsed |
 | has a person's taint | never changed; a warning while it is Ready |
+| is uncordoned, but its agent claims a cordon | claim removed: the agent may be off (R27) |
 
 Removal does not depend on the setting or on a pause. All state is on the Node.
 
@@ -19,8 +20,8 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.lifecycle import telling
-from unmoor.lifecycle.effects import Publish
-from unmoor.lifecycle.shutdown import tainting
+from unmoor.lifecycle.effects import Publish, patch_as_seen
+from unmoor.lifecycle.shutdown import marks, tainting
 from unmoor.lifecycle.step import Step, join, spoken
 from unmoor.model import names
 from unmoor.model.base import condition_of
@@ -58,7 +59,7 @@ def concerns(view: View, node: Node) -> bool:
     """True when there may be something to do or to say about this node."""
     if names.OUT_OF_SERVICE_RECORD in node.metadata.annotations or taint_record.taints_of(node):
         return True
-    return view.settings.out_of_service and not node.is_ready
+    return marks.is_cordon_lifted(node) or (view.settings.out_of_service and not node.is_ready)
 
 
 def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -84,6 +85,10 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
 
 def _decide(view: View, node: Node, known: Memory, moment: Moment) -> Step[Memory]:
     is_managed = taint_record.is_managed(view, node)
+    if is_managed and marks.is_cordon_lifted(node) and not view.identity.is_observing:
+        # At its next boot the agent would take a person's later cordon for its own.
+        body = {"metadata": {"annotations": {names.CORDONED: None}}}
+        return Step(effects=(patch_as_seen(node, body, why="the agent's cordon was lifted"),))
     if (ours := taint_record.ours(node)) is not None:
         return _with_our_taint(view, node, ours, known, moment)
     if taint_record.taints_of(node):
