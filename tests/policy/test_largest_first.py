@@ -16,6 +16,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.policy import largest_first
+from unmoor.policy.binding import size_of
 from unmoor.policy.drain import Plan
 
 BIG = pod("big-1", "a", cpu="4")
@@ -121,9 +122,9 @@ def test_the_time_for_load_balancers_is_not_counted() -> None:
 
 
 def test_who_cannot_be_read_is_taken_for_small() -> None:
-    assert largest_first.size_of(pod("odd-1", "a", cpu="many")) == 0
+    assert size_of(pod("odd-1", "a", cpu="many")) == 0
 
 
 def test_pods_of_one_name_have_each_their_own_size() -> None:
     pods = [pod("web-1", "a", cpu=str(cores)) for cores in (1, 2, 4, 1)]
-    assert [largest_first.size_of(one) for one in pods] == [20, 22, 24, 20]
+    assert [size_of(one) for one in pods] == [20, 22, 24, 20]

@@ -20,7 +20,7 @@ from unmoor.engine.scheduler.floor import Floor, Usage
 from unmoor.engine.scheduler.placing import No, musts_of, place
 from unmoor.engine.sites import OF_OFFERINGS, offerings_of
 from unmoor.lifecycle import provisioning
-from unmoor.lifecycle.planning import commands, destinations
+from unmoor.lifecycle.planning import commands
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import names, resources
@@ -32,6 +32,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy import pool_bounds, provisionable, stock
+from unmoor.policy.binding import NODES_MAX
 from unmoor.policy.look import Look
 from unmoor.policy.ownership import is_our_machine
 
@@ -122,7 +123,7 @@ class Arrivals:
         if scene is None:
             return []
         up = {one.name for one in scene.places if one.is_up}
-        if len(up) > destinations.NODES_MAX:  # too many to try each pod on each of them
+        if len(up) > NODES_MAX:  # too many to try each pod on each of them
             pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in up)
         bound = list(self._bind(pending, scene)) if pending else []
         if bound:
