@@ -84,7 +84,7 @@ def is_managed(node: Node) -> bool:
 def wants_volumes(pod: Pod) -> bool:
     """False once the pod has finished, or is terminating with no container running.
 
-    On a dead node container statuses never change, so a terminating pod keeps its volumes.
+    Only the kubelet reports that a container has stopped: without it, the pod must be removed.
     """
     if pod.is_terminal:
         return False
