@@ -29,7 +29,7 @@ SPARSE = table({100000: 300, 1000: 120, 0: 60})
     [
         (periods(300, 120), [[0, 1_000_000_000], [CRITICAL]]),  # GRP-1
         (table({1: 10, 2: 20, 3: 30, 4: 40}), [[0, 1], [2], [3], [4, 5]]),  # GRP-2
-        (SPARSE, [[], [10000, 1000], []]),  # GRP-4
+        (SPARSE, [[], [10000, 1000], []]),
         (table({100: 5, 10: 7}), [[0], []]),  # GRP-5
         (Config(by_priority=(Bucket(5, 1), Bucket(5, 2))), [[5], [6]]),
     ],
@@ -52,6 +52,15 @@ def test_grp_3_the_dense_table() -> None:
     assert {one.name: one.grace_s for one in found.pods} == {str(k): v for k, v in wanted.items()}
     assert [one.starts_by_s for one in found.phases] == [0, 60, 180, 360]
     assert found.requested_s == found.total_s == 370
+
+
+def test_grp_4_the_sparse_table() -> None:
+    wanted = {100000: 300, 10000: 120, 1000: 120, 0: 60}
+
+    found = schedule(SPARSE, [pod(str(one), one) for one in wanted])
+
+    assert {one.priority: one.grace_s for one in found.pods} == wanted
+    assert [len(one.pods) for one in found.phases] == [1, 2, 1]
 
 
 def test_a_phase_with_only_finished_pods_is_requested_but_takes_no_time() -> None:

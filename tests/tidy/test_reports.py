@@ -12,7 +12,7 @@ _LISTED = tomllib.loads((ROOT / "tests/reports.toml").read_text())
 REPORTS, FAILURES = _LISTED["report"], _LISTED["failure"]
 RULINGS = (ROOT / "docs/rulings.md").read_text()
 OVERRIDDEN = re.compile(r"overridden-by-(R\d+)")
-NOT_YET = re.compile(r"not-yet:(interruption|repair|shutdown) \w+")
+NOT_YET = re.compile(r"not-yet:(interruption|repair) \w+")
 NUMBERS = {
     "C": (1, 3, 6, 8, 9, 10, 13, 15, 17, 18, 20, 23, 25, 27),
     "W": (1, 3, 5, 6, 8, 10, 12, 13),
