@@ -52,6 +52,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
         yield up
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 async def test_scenario(name: str, plane: controlplane.ControlPlane) -> None:
     """It holds on the real control plane."""

@@ -17,7 +17,8 @@ async def restart_in_the_middle(stage: Stage) -> None:
     await stage.always("nothing happens while unmoor is away", lambda: stage.is_draining(first))
     await stage.unmoor.start()
 
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("restart-1"))
+    # An eviction that the kill cuts short uses its budget for two minutes (status.disruptedPods).
+    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("restart-1"), within_s=180)
     await stage.ready(field, "web", 4)
     await stage.eventually("no instance is left", lambda: stage.has_no_instance("restart-1"))
 
