@@ -206,7 +206,7 @@ async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path
         return "an agent may" in done.stdout + done.stderr
 
     with ControlPlane(directory=tmp_path, components=()) as plane:
-        plane.kubectl("apply", f"--filename={DEPLOY}/rbac-agent.yaml")
+        plane.kubectl("apply", f"--filename={DEPLOY}/agent/rbac.yaml")
         config = json.loads(plane.kubeconfig.read_text())
         for entry in config["users"]:
             entry["user"] |= {"as": "unmoor:agent:a", "as-groups": ["unmoor:agents"]}
