@@ -29,7 +29,7 @@ from unmoor.lifecycle import new_machine
 from unmoor.model import names, resources
 from unmoor.model.base import JSON
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import NODES, PODS
+from unmoor.model.kinds import CLAIMS, NODES, PODS, VOLUMES
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
@@ -60,7 +60,25 @@ def asked(objects: Objects, types: Sequence[InstanceType], dice: Random) -> tupl
         if one["kind"] == PODS.kind and _key(one) == key
     ]
     order += engine_promises.daemons_to_come(objects, view, made)
-    return Trial([*engine_promises.shown(objects, gone), *map(_node, made)], order), plan
+    shown = engine_promises.shown(_with_new_volumes(objects, view, moving.values()), gone)
+    return Trial([*shown, *map(_node, made)], order), plan
+
+
+def _with_new_volumes(objects: Objects, view: View, moving: Collection[Pod]) -> Objects:
+    """A successor's ephemeral volume is made where it lands; one without a zone stands for that."""
+    claims = (
+        view.get(CLAIMS, f"{pod.name}-{volume.name}", pod.namespace)
+        for pod in moving
+        for volume in pod.spec.volumes
+        if pod.node_name and volume.ephemeral is not None
+    )
+    old = {claim.spec.volume_name for claim in claims if claim}
+    return [
+        {**one, "spec": {k: v for k, v in one["spec"].items() if k != "nodeAffinity"}}
+        if one["kind"] == VOLUMES.kind and one["metadata"]["name"] in old
+        else one
+        for one in objects
+    ]
 
 
 def _is_moving(pod: Pod, gone: Collection[str]) -> bool:
