@@ -132,3 +132,10 @@ def test_hostile_names_are_shown_and_do_nothing(encoding: str) -> None:
 
 def test_hostile_names_add_no_markup_to_the_page() -> None:
     assert page.render(hostile()).count("<") == page.render(halving(0)).count("<")
+
+
+def test_a_wait_that_the_plan_causes_is_not_its_top_blocker() -> None:
+    plan = halving(4)
+    own = replace(plan.blockers[0], kind="Setting", name="unmoor.movedWorkloadRespect")
+    assert "Top blocker PDB shop/b3" in words(replace(plan, blockers=(own, *plan.blockers)))
+    assert "Top blocker" not in words(replace(plan, blockers=(own,)))

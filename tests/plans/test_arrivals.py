@@ -70,6 +70,15 @@ def test_no_machine_is_ordered_beyond_the_node_limit(tmp_path: Path) -> None:
     assert homes(tmp_path, limited, *map(pending, "qrs")) == ["new-0"]
 
 
+@pytest.mark.parametrize(("least", "expected"), [(1, ["new-0"]), (2, [])])
+def test_no_machine_is_ordered_below_min_values(
+    tmp_path: Path, least: int, expected: list[str]
+) -> None:
+    types, capacity = SPEC["requirements"]
+    flexible = {**types, "values": [*types["values"], "m5.large"], "minValues": least}
+    assert homes(tmp_path, pool({"requirements": [flexible, capacity]}), pending()) == expected
+
+
 def test_a_new_node_takes_no_name_that_is_in_use(tmp_path: Path) -> None:
     assert homes(tmp_path, POOL, pending(), starting("a"), pod("lost", "new-0")) == ["new-1"]
 

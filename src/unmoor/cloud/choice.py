@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 
 import msgspec
 
-from unmoor.engine.pricing import Choice, is_special
+from unmoor.engine.pricing import Choice
 from unmoor.engine.sites import OF_OFFERINGS
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, LaunchRequest, Offering, OfferingName
@@ -87,7 +87,7 @@ def choose(
     avoided = frozenset(request.avoid)
     suitable = sorted(
         _suitable(types, request),
-        key=lambda one: (one.name in avoided, is_special(one.type), one.order),
+        key=lambda one: (one.name in avoided, one.launch_order),
     )
     if not suitable:
         wanted = resources.render(request.requests)

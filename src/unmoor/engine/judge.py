@@ -22,7 +22,7 @@ from unmoor.engine.refusal import Constraint, Refusal
 from unmoor.engine.scene import Place, Started, Template
 from unmoor.engine.volumes import Need
 from unmoor.engine.wish import Wish
-from unmoor.model import names, resources, taint
+from unmoor.model import resources, taint
 from unmoor.model.node import Node
 from unmoor.model.node_selector import FIELD_NAME, NodeSelectorTerm
 from unmoor.model.pod import Pod
@@ -33,7 +33,6 @@ from unmoor.model.wording import joined
 
 EVERY_EFFECT = (*taint.KEEPS_OUT, taint.PREFER_NO_SCHEDULE)
 """A taint that says "rather not" keeps a pod away until the pod gives up that preference."""
-_CORDON = Taint(key=names.UNSCHEDULABLE, effect=taint.NO_SCHEDULE)
 
 
 def placement_refusals(pod: Pod, node: Node) -> tuple[Refusal, ...]:
@@ -121,7 +120,7 @@ def _closed(tolerations: tuple[Toleration, ...], place: Place) -> Iterable[Refus
     if place.is_going:
         words = "the node is being deleted" if place.is_up else "the node is not ready for pods"
         yield Refusal(Constraint.UNSCHEDULABLE, place.name, words)
-    elif place.is_cordoned and not taint.tolerates_all(tolerations, (_CORDON,)):
+    elif place.is_cordoned and not taint.tolerates_all(tolerations, (taint.CORDON,)):
         yield Refusal(Constraint.UNSCHEDULABLE, place.name, "the node is cordoned")
 
 
@@ -130,7 +129,7 @@ def _taints(
 ) -> tuple[Refusal, ...]:
     """The cordon's own taint says nothing new about a cordoned node."""
     counted = [
-        one for one in place.taints if not (place.is_cordoned and taint.is_same(one, _CORDON))
+        one for one in place.taints if not (place.is_cordoned and taint.is_same(one, taint.CORDON))
     ]
     return taint_refusals(tolerations, counted, effects)
 

@@ -55,6 +55,21 @@ class Choice(msgspec.Struct, frozen=True):
         where = (self.offering.zone, self.offering.capacity_type)
         return (inf if price is None else price, size, self.type.name, *where)
 
+    @property
+    def launch_order(self) -> tuple[bool, float, Size, str, str, str]:
+        """As a cloud tries them: by ``order``, but bare metal and devices last (spec 9.9)."""
+        return (is_special(self.type), *self.order)
+
+    def labels_on(self, hostname: str) -> dict[str, str]:
+        """Return the labels that a node of this name gets from its type and offering."""
+        return {
+            **self.type.labels,
+            names.INSTANCE_TYPE: self.type.name,
+            names.ZONE: self.offering.zone,
+            names.CAPACITY_TYPE: self.offering.capacity_type,
+            names.HOSTNAME: hostname,
+        }
+
 
 def cheapest_first(
     types: Iterable[InstanceType], requirements: Requirements, requests: Resources = NOTHING
@@ -74,6 +89,12 @@ def cheapest_first(
 def cheapest_of(one: InstanceType, requirements: Requirements) -> Choice:
     """Return the type with the cheapest of its offerings that would do; there is one."""
     return min((Choice(one, each) for each in offerings_of(one, requirements)), key=_order)
+
+
+def expected_of(types: Iterable[InstanceType], requirements: Requirements) -> Choice:
+    """Return what a cloud would launch. Raises ValueError when no offering of these would do."""
+    offered = (Choice(one, each) for one in types for each in offerings_of(one, requirements))
+    return min(offered, key=lambda one: one.launch_order)
 
 
 def is_special(one: InstanceType) -> bool:

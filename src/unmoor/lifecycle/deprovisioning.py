@@ -58,6 +58,10 @@ def _look(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 
 def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     stands = observed.advance(view, memory, moment)
+    if _awaits_conditions(view, memory, moment):
+        again = moment.after(view.settings.cadence.deprovisioning_again_s)
+        kept = Memory(simulator=memory.simulator)
+        return join(stands, Step(effects=on_sale.asked(view, moment), memory=kept, wake_at=again))
     found = _found(view, memory, moment)
     proposal, command, cadence = found.proposal, found.proposal.command, view.settings.cadence
     told, until = _told(proposal, memory.told)
@@ -65,7 +69,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     said: tuple[AnyEffect, ...] = (*asks, *told)
     # 001:15: an earlier method that waits for the cloud's first answer is not overtaken.
     is_early = bool(asks) and stock.types_of(view) is None
-    if command is not None and not (is_early or _awaits_conditions(view, memory, moment)):
+    if command is not None and not is_early:
         seen = observed.told(command) if found.is_observed else ()
         said = (commit(view, command, moment), *seen, *said)
     checked = stands.memory.checked if stands.memory is not None else 0
@@ -82,7 +86,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 
 
 def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
-    """Nor is one whose conditions have not been written since the start."""
+    """001:15: a method is not overtaken for conditions that are unwritten since the start."""
     is_starting = moment.mono < memory.simulator.looking_since(moment) + CONDITIONS_WAIT_S
     is_written_by_us = not view.identity.is_observing
     return is_starting and is_written_by_us and disruption_conditions.is_behind(view, moment)

@@ -162,6 +162,14 @@ def planned(
     view: View, wanting: Wanting, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> tuple[Scene, Plan]:
     """Return what is there for the pods that need a place, and where they go."""
+    scene, moved = scene_for(view, wanting, types, batch, moment)
+    return scene, _solve(batch.solver, scene, wanting.pods, moved)
+
+
+def scene_for(
+    view: View, wanting: Wanting, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
+) -> tuple[Scene, list[Pod]]:
+    """Return what is there for those pods, and the pods for which a command keeps room in it."""
     moved = moving.find(view)
     placing = [pod.key for pod in (*wanting.leaving, *(one.pod for one in moved))]
     doubts = doubtful.doubts(view, batch.refused, moment)
@@ -171,8 +179,7 @@ def planned(
     kept = moving.promised(view, scene, moved)
     promised = nomination.promised(view, scene, wanting.pods) | kept
     scene = msgspec.structs.replace(scene, promised=promised)
-    plan = _solve(batch.solver, scene, wanting.pods, [o.pod for o in moved if o.pod.key in kept])
-    return scene, plan
+    return scene, [one.pod for one in moved if one.pod.key in kept]
 
 
 def _solve(solver: Solver, scene: Scene, wanting: Sequence[Pod], moved: Sequence[Pod]) -> Plan:

@@ -65,6 +65,8 @@ class Toleration(Struct):
     toleration_seconds: int | None = None
 
 
+CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
+"""A pod that tolerates this may be bound to a cordoned node."""
 GOING_SOON = Taint(key=names.GOING_SOON, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
 """Ours, on nodes that are to go soon. With another value it is a person's."""
 

@@ -6,7 +6,7 @@ Must not: know any method, or decide whether a command runs (``stranding``).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from unmoor.engine import judge
 from unmoor.engine.refusal import Constraint
@@ -71,6 +71,13 @@ def waves_of(
     return [waves[key] for key in sorted(waves)]
 
 
+def left_pending(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
+    """Try to ``bind`` each pod, and again while one may have let another in. Return the rest."""
+    while len(left := [pod for pod in pods if not bind(pod)]) < len(pods):
+        pods = left
+    return pods
+
+
 class Binding:
     """The pods of one command, bound one after the other.
 
@@ -91,8 +98,7 @@ class Binding:
             for pod in wave:
                 self._during.terminate(pod)
             waiting += [pod for pod in wave if not self._bind(pod, is_early=True)]
-            while len(left := [pod for pod in waiting if not self._bind(pod)]) < len(waiting):
-                waiting = left
+            waiting = left_pending(waiting, self._bind)
         return waiting
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:

@@ -245,5 +245,5 @@ def _told(candidate: Candidate, why: Refused) -> Verdict:
         verdict,
         event=UNCONSOLIDATABLE,
         also_on=(ref_of(candidate.machine),),
-        evidence={"machine": candidate.machine.name},
+        evidence={"machine": candidate.machine.name, **why.evidence},
     )

@@ -82,7 +82,7 @@ def propose(
         outcome = look.simulation.without([one.node.name])
         if outcome.is_possible and (waits := _held_back(look, way, one, outcome)):
             message = f"{way.method} is blocked: {waits.message}"
-            refusals[one.node.uid] = _told(one, way.method, waits.reason, message)
+            refusals[one.node.uid] = _told(one, way.method, waits.reason, message, **waits.evidence)
             continue
         if outcome.is_possible:
             steered = rolling.steered(look, way.method, wants, [one.node.name], outcome)
@@ -94,8 +94,8 @@ def propose(
 
 
 def _held_back(look: Look, way: Way, candidate: Candidate, outcome: Outcome) -> Refused | None:
-    if words := pool_bounds.why_not_launched(look, [candidate], outcome.machines):
-        return Refused(Reason.POOL_BOUND, words)
+    if breach := pool_bounds.why_not_launched(look, [candidate], outcome.machines):
+        return Refused(Reason.POOL_BOUND, breach.message, breach.evidence)
     removal = Removal((candidate,), outcome.plan, None, None)
     return backed_off(look, removal, way.method) or stranding.about(
         look, removal, is_for_price=False
@@ -153,11 +153,13 @@ def _without(found: Found, refusals: Mapping[str, Verdict]) -> Found:
     return Found(found.method, judged)
 
 
-def _told(candidate: Candidate, method: Method, reason: Reason, message: str) -> Verdict:
+def _told(
+    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str
+) -> Verdict:
     verdict = refused(candidate, method, reason, message)
     return msgspec.structs.replace(
         verdict,
         event=BLOCKED,
         also_on=(ref_of(candidate.machine),),
-        evidence={"machine": candidate.machine.name},
+        evidence={"machine": candidate.machine.name, **evidence},
     )

@@ -24,7 +24,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from unmoor.model import names, taint
+from unmoor.model import taint
 from unmoor.model.base import Key
 from unmoor.model.kinds import KINDS, PODS
 from unmoor.model.moment import Moment
@@ -137,5 +137,4 @@ def stuck(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod,
 
 def may_return(pod: Pod) -> bool:
     """R1: the scheduler may put its successor on a cordoned node."""
-    cordon = taint.Taint(key=names.UNSCHEDULABLE, effect=taint.NO_SCHEDULE)
-    return not pod.is_naked and taint.tolerates_all(pod.spec.tolerations, (cordon,))
+    return not pod.is_naked and taint.tolerates_all(pod.spec.tolerations, (taint.CORDON,))

@@ -10,14 +10,29 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from unmoor.engine.plan import NewMachine
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.requirement import integer
 from unmoor.model.wording import counted
+from unmoor.policy import stock
 from unmoor.policy.command import Candidate
 from unmoor.policy.look import Look
+
+
+class Breach(NamedTuple):
+    """A bound that would be broken: its pool, the annotation that holds it, and how."""
+
+    pool: str
+    bound: str
+    message: str
+
+    @property
+    def evidence(self) -> dict[str, str]:
+        """Pool and bound, for a verdict."""
+        return {"pool": self.pool, "bound": self.bound}
 
 
 def values_of(types: Iterable[InstanceType], key: str) -> set[str]:
@@ -30,42 +45,41 @@ def values_of(types: Iterable[InstanceType], key: str) -> set[str]:
     return {each.zone if key == names.ZONE else each.capacity_type for each in offered}
 
 
-def why_not_launched(look: Look, nodes: Sequence[Candidate], machines: Sequence[NewMachine]) -> str:
-    """Say why these machines may not replace these nodes, "" when they may."""
+def why_not_launched(
+    look: Look, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> Breach | None:
+    """Say why these machines may not replace these nodes, None when they may."""
     for machine in machines:
         pool = machine.provisioner
-        if why := why_too_many(look, pool, nodes, machines):
-            return why
+        most = integer(_annotation(look, pool, names.MAX_NODES))
+        if most is not None and (size := _size_after(look, pool, nodes, machines)) > most:
+            message = f"NodePool {pool} would have {counted(size, 'node')}; limits.nodes is {most}"
+            return Breach(pool, names.MAX_NODES, message)
         for pair in _annotation(look, pool, names.MIN_VALUES).split(","):
             key, _, text = pair.partition("=")
-            if (least := integer(text)) and look.simulation is not None:
-                types = [look.simulation.types[name] for name in machine.instance_types]
+            if least := integer(text):
+                known = stock.by_name(look.view)
+                types = [known[name] for name in machine.instance_types]
                 if (number := len(values_of(types, key))) < least:
-                    return (
+                    message = (
                         f"a replacement would have {counted(number, 'value')} of {key} to choose "
                         f"from; minValues of NodePool {pool} is {least}"
                     )
-    return ""
+                    return Breach(pool, names.MIN_VALUES, message)
+    return None
 
 
-def why_too_many(
-    look: Look, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
-) -> str:
-    """Say how these machines in place of these nodes exceed ``limits.nodes``, "" if they do not."""
-    most = integer(_annotation(look, pool, names.MAX_NODES))
-    if most is not None and (size := _size_after(look, pool, nodes, machines)) > most:
-        return f"NodePool {pool} would have {counted(size, 'node')}; limits.nodes is {most}"
-    return ""
-
-
-def why_not_shrunk(look: Look, nodes: Sequence[Candidate], machines: Sequence[NewMachine]) -> str:
-    """Say which node group would shrink below its minimum size, "" for none."""
+def why_not_shrunk(
+    look: Look, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> Breach | None:
+    """Say which node group would shrink below its minimum size, None for none."""
     going = Counter(one.provisioner.name for one in nodes)
     for pool in going - Counter(one.provisioner for one in machines):
         least = integer(_annotation(look, pool, names.MIN_NODES))
         if least and (size := _size_after(look, pool, nodes, machines)) < least:
-            return f"node group {pool} would have {counted(size, 'node')}; its minimum is {least}"
-    return ""
+            said = f"node group {pool} would have {counted(size, 'node')}; its minimum is {least}"
+            return Breach(pool, names.MIN_NODES, said)
+    return None
 
 
 def _annotation(look: Look, pool: str, key: str) -> str:

@@ -50,10 +50,11 @@ class Removal(msgspec.Struct, frozen=True):
 
 
 class Refused(msgspec.Struct, frozen=True):
-    """Why they stay: the reason, and in words for a person."""
+    """Why they stay: the reason, in words for a person, and as data for the verdict."""
 
     reason: Reason
     message: str
+    evidence: dict[str, str] = {}
 
 
 def no_place(why_not: str) -> Refused:
@@ -122,8 +123,8 @@ def judged(
 
 def _weighed(look: Look, removal: Removal) -> Removal | Refused:
     for why_not in (pool_bounds.why_not_shrunk, pool_bounds.why_not_launched):
-        if words := why_not(look, removal.nodes, removal.plan.machines):
-            return Refused(Reason.POOL_BOUND, words)
+        if breach := why_not(look, removal.nodes, removal.plan.machines):
+            return Refused(Reason.POOL_BOUND, breach.message, breach.evidence)
     words = balance.why_not(look, removal.nodes, removal.saving_usd_per_h)
     return Refused(Reason.NOT_WORTH_IT, words) if words else removal
 

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from unmoor.engine.plan import NewMachine
-from unmoor.engine.pricing import cheapest_of, is_special
+from unmoor.engine.pricing import expected_of
 from unmoor.engine.scene import Place
 from unmoor.engine.scheduler.floor import Floor, Usage
 from unmoor.engine.selection import term_of
@@ -79,17 +79,12 @@ def _expected(simulation: Simulation, new: NewMachine) -> Place:
     """The empty replacement, as the offering that a cloud would pick."""
     template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
     types = {**simulation.types, **{one.name: one for one in template.types}}
-    offered = (cheapest_of(types[one], new.requirements) for one in new.instance_types)
-    choice = min(offered, key=lambda one: (is_special(one.type), one.order))
+    choice = expected_of((types[one] for one in new.instance_types), new.requirements)
     name = f"expected {new.name}"  # A later simulation numbers its own machines from 0 again.
     labels = {
         **{one.key: value for one in new.requirements if (value := given_value(one))},
         **new.requirements.labels(),
-        **choice.type.labels,
-        names.INSTANCE_TYPE: choice.type.name,
-        names.ZONE: choice.offering.zone,
-        names.CAPACITY_TYPE: choice.offering.capacity_type,
-        names.HOSTNAME: name,
+        **choice.labels_on(name),
     }
     return Place(
         name=name,

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC
 
 from unmoor.lifecycle.planning import document
+from unmoor.lifecycle.planning.blockers import lapses
 from unmoor.lifecycle.planning.document import Command, Plan
 from unmoor.model.money import HOURS_PER_MONTH, monthly
 from unmoor.model.wording import counted, named
@@ -116,7 +117,7 @@ def answers(plan: Plan) -> list[Row]:
         rows.append(("Roll", "no node rolls in this plan"))
     rows += _held_back(plan)
     rows += _arriving(plan)
-    for top in plan.blockers[:1]:
+    if top := next((one for one in plan.blockers if not lapses(one)), None):
         if_lifted = " if lifted" * ((top.saving_per_month or 0) > 0)
         rows.append(("Top blocker", f"{top.kind} {top.name}: {worth(plan, top)}{if_lifted}"))
         rows.append(("To lift it", top.remedy))

@@ -18,7 +18,7 @@ from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor, Usage
 from unmoor.engine.scheduler.placing import No, musts_of, place
-from unmoor.engine.sites import OF_OFFERINGS, offerings_of
+from unmoor.engine.sites import OF_OFFERINGS, types_left
 from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.planning import commands
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
@@ -32,7 +32,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy import pool_bounds, provisionable, stock
-from unmoor.policy.binding import NODES_MAX
+from unmoor.policy.binding import NODES_MAX, left_pending
 from unmoor.policy.look import Look
 from unmoor.policy.ownership import is_our_machine
 
@@ -58,6 +58,7 @@ class Arrivals:
         self._world = world
         self._memory = provisioning.Memory()
         self._usage = Usage()
+        self._types = tuple(stock.by_name(world).values())
         self._orders = Counter[Key]()
         self._due = {
             one.name: at
@@ -97,59 +98,55 @@ class Arrivals:
         """Nothing comes of a machine that no known instance type suits."""
         world = self._world
         try:
-            wanted = Requirements.from_api(machine.spec.requirements)
+            wanted = told = Requirements.from_api(machine.spec.requirements)
             requests = resources.parse_resources(machine.spec.resources.requests)
         except (RequirementError, QuantityError):
             return
         if machine.is_launched:
             labels = machine.metadata.labels
             bought = {key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *OF_OFFERINGS)}
-            wanted, requests = Requirements.from_labels(labels | bought), {}
-        types = [
-            one.name
-            for one in stock.by_name(world).values()
-            if all(wanted.get(key).allows(value) for key, value in one.labels.items())
-            and resources.fits(requests, one.allocatable)
-            and any(offerings_of(one, wanted))
-        ]
-        if types:
+            wanted, requests = Requirements.from_labels(bought), {}
+            told = Requirements.from_labels(labels | bought)
+        if types := [one.name for one in types_left(self._types, wanted, requests)]:
             node = world.start(machine, types, wanted)
-            yield commands.described(world, node, (), wanted, requests)
+            yield commands.described(world, node, (), told, requests)
 
     def _provision(self) -> list[Binding]:
         """Bind the pending pods that have a node now, and order machines for the rest."""
         world = self._world
-        pending, scene, plan = self._planned()
-        if scene is None:
+        wanting = provisionable.find(world, world.moment)
+        if not (pending := wanting.pending):
             return []
+        view, plan = world.freeze(), None
+        scene, _ = provisioning.scene_for(view, wanting, self._types, self._memory, world.moment)
         up = {one.name for one in scene.places if one.is_up}
         if len(up) > NODES_MAX:  # too many to try each pod on each of them
+            plan = self._planned()
             pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in up)
-        bound = list(self._bind(pending, scene)) if pending else []
-        if bound:
-            _, _, plan = self._planned()
+        bound = self._bind(pending, scene) if pending else []
+        self._order(self._planned() if bound or plan is None else plan)
+        return bound
+
+    def _order(self, plan: Plan) -> None:
+        world = self._world
         waiting = {
             pod.key for pod in world.pods_without_node() if self._orders[pod.key] < ORDERS_MAX
         }
         for planned in plan.machines:
-            is_full = pool_bounds.why_too_many(
-                Look(world, world.moment), planned.provisioner, (), [planned]
-            )
-            if not (is_full or waiting.isdisjoint(planned.pods)):
+            breach = pool_bounds.why_not_launched(Look(world, world.moment), (), [planned])
+            if not (breach or waiting.isdisjoint(planned.pods)):
                 self._orders.update(planned.pods)
                 self._due[world.order(planned).name] = world.moment.after(commands.LAUNCH_S)
-        return bound
 
-    def _planned(self) -> tuple[tuple[Pod, ...], Scene | None, Plan]:
+    def _planned(self) -> Plan:
         world = self._world
         wanting = provisionable.find(world, world.moment)
         if not wanting.pending:
-            return (), None, Plan()
-        types = tuple(stock.by_name(world).values())
-        found = provisioning.planned(world.freeze(), wanting, types, self._memory, world.moment)
-        return wanting.pending, *found
+            return Plan()
+        view = world.freeze()
+        return provisioning.planned(view, wanting, self._types, self._memory, world.moment)[1]
 
-    def _bind(self, pending: Sequence[Pod], scene: Scene) -> Iterator[Binding]:
+    def _bind(self, pending: Sequence[Pod], scene: Scene) -> list[Binding]:
         """As kube-scheduler would: by priority, and again while one pod lets another in."""
         nodes = (
             replace(one, is_going=one.is_going or not one.is_up)
@@ -158,13 +155,16 @@ class Arrivals:
         )
         ordered = sorted(nodes, key=lambda one: one.name in self._world.launched)
         floor = Floor.of(scene.view, ordered, self._usage)
-        by_priority = sorted(pending, key=lambda pod: -(pod.spec.priority or 0))
-        left = {pod.key: musts_of(pod, scene.view) for pod in by_priority}
-        before = inf
-        while len(left) < before:
-            before = len(left)
-            for key, wish in list(left.items()):
-                if not isinstance(node := place(wish, floor), No):
-                    floor.take(node, left.pop(key))
-                    self._world.bind(wish.pod, node)
-                    yield Binding("/".join(key), node)
+        wishes = {pod.key: musts_of(pod, scene.view) for pod in pending}
+        bound = []
+
+        def bind(pod: Pod) -> bool:
+            if isinstance(node := place(wishes[pod.key], floor), No):
+                return False
+            floor.take(node, wishes[pod.key])
+            self._world.bind(pod, node)
+            bound.append(Binding("/".join(pod.key), node))
+            return True
+
+        left_pending(sorted(pending, key=lambda pod: -(pod.spec.priority or 0)), bind)
+        return bound

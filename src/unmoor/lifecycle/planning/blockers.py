@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
-from itertools import product
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -34,11 +33,12 @@ from unmoor.policy.verdict import Reason, Verdict
 NODE_LOOKS = 4_000
 """By default blockers get so many looks in all, divided by the nodes that are left."""
 RESPECT = "unmoor.movedWorkloadRespect"
+TYPE_RESPECT = "unmoor.replacedTypeRespect"
 LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (0.0, "lower it"),
     RESPECT: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
-    "unmoor.replacedTypeRespect": (0.0, "nothing: it lapses by itself"),
+    TYPE_RESPECT: (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
     "unmoor.paused": ("", "remove it"),
@@ -47,11 +47,11 @@ LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
 """Settings that refusals name: the value that lifts each, and the remedy."""
 SETTING = "Setting"
 BOUNDS = {
-    "minValues": names.MIN_VALUES,
-    "limits.nodes": names.MAX_NODES,
-    "minimum": names.MIN_NODES,
+    names.MIN_VALUES: "minValues",
+    names.MAX_NODES: "limits.nodes",
+    names.MIN_NODES: "minimum",
 }
-"""What refusals call each bound of a pool, and the annotation that holds it."""
+"""The annotation that holds each bound of a pool, and what people call it."""
 
 
 class _Cause(NamedTuple):
@@ -110,9 +110,15 @@ def _freed(kept: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
     }
 
 
+def lapses(one: Blocker) -> bool:
+    """True for a wait that earlier commands cause, mostly the plan's own: nobody has to lift it."""
+    return one.kind == SETTING and one.name in {RESPECT, TYPE_RESPECT}
+
+
 def _rank(one: Blocker) -> tuple[object, ...]:
     saving = one.saving_per_hour or 0.0
-    return (saving <= 0, not one.is_simulated, -saving, -len(one.nodes), one.kind, one.name)
+    group = (saving <= 0, lapses(one), not one.is_simulated)
+    return (*group, -saving, -len(one.nodes), one.kind, one.name)
 
 
 def _lifted(original: Projection, lifts: list[_Lift]) -> Projection:
@@ -214,11 +220,11 @@ def _of_annotations(world: Projection, candidate: Candidate) -> Iterator[tuple[_
 
 def _of_bounds(world: Projection, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
     """The pool that a refusal names may be the replacement's, not the node's."""
-    for message in (one.message for one in said if one.reason is Reason.POOL_BOUND):
-        for pool, (word, key) in product(world.sorted(kinds.PROVISIONERS), BOUNDS.items()):
-            if word in message and f" {pool.name} " in message and key in pool.metadata.annotations:
-                cause = _Cause(_kind(pool), pool.name, Reason.POOL_BOUND, f"relax its {word}")
-                yield cause, _removing(pool, key)
+    for evidence in (one.evidence for one in said if one.reason is Reason.POOL_BOUND):
+        if pool := world.provisioner(str(evidence["pool"])):
+            key = str(evidence["bound"])
+            cause = _Cause(_kind(pool), pool.name, Reason.POOL_BOUND, f"relax its {BOUNDS[key]}")
+            yield cause, _removing(pool, key)
 
 
 def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from unmoor.engine.places import filled
 from unmoor.engine.plan import NewMachine
-from unmoor.engine.pricing import cheapest_of, is_special
+from unmoor.engine.pricing import expected_of
 from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
 from unmoor.lifecycle.replacements import replaced_types
 from unmoor.model import kinds, names, resources
@@ -202,16 +202,8 @@ class Projection(View):
     def start(self, machine: Machine, types: Iterable[str], wanted: Requirements) -> Node:
         """Give a machine an initialized node, of the offering that a cloud would pick."""
         name = machine.name if machine.name in self.ordered else self._next_name(NEW)
-        offered = (cheapest_of(self._types[one], wanted) for one in types)
-        choice = min(offered, key=lambda one: (is_special(one.type), one.order))
-        labels = {
-            **machine.metadata.labels,
-            **choice.type.labels,
-            names.INSTANCE_TYPE: choice.type.name,
-            names.ZONE: choice.offering.zone,
-            names.CAPACITY_TYPE: choice.offering.capacity_type,
-            names.HOSTNAME: name,
-        }
+        choice = expected_of((self._types[one] for one in types), wanted)
+        labels = {**machine.metadata.labels, **choice.labels_on(name)}
         provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
         room: dict[str, Any] = {
             "capacity": resources.render(choice.type.capacity),
