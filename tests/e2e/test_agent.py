@@ -19,6 +19,8 @@ from unmoor.host.files import write_atomically
 from unmoor.model import names
 from unmoor.model.kinds import EVENTS, PODS
 from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import Api
+from unmoor.runtime.shutdown_api import ApiNode
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 STATE = "var/lib/unmoor/graceful_node_shutdown_state"
@@ -87,7 +89,7 @@ async def test_a_reboot_is_held_even_after_sigterm_and_the_next_boot_cleans_up(
         assert await agent.wait() == 0
         assert [systemd.recv(999).decode() for _ in range(5)] == [
             *("READY=1", "STATUS=lock held", "STATUS=terminating pods"),
-            *("STOPPING=1", "EXTEND_TIMEOUT_USEC=305000000"),
+            *("STOPPING=1", "EXTEND_TIMEOUT_USEC=315000000"),
         ]
     await rig.restart_bus()
     await machine.start()
@@ -119,6 +121,37 @@ async def test_a_limit_that_is_too_short_passes_and_a_cancel_spares_the_rest(
     assert await machine.terminating() == []
     await rig.request_reboot()
     await machine.finish("dns")
+
+
+async def test_a_cancel_after_sigterm_leaves_no_marks(machine: Machine) -> None:
+    agent = await machine.start()
+    await machine.rig.set_limit(0.1)
+    await machine.rig.request_reboot()
+    await until(machine.is_marked)
+    agent.terminate()
+    await machine.logged("finishing the shutdown")
+    await machine.rig.cancel()
+
+    assert (await agent.wait(), await machine.is_unmarked()) == (0, True)
+
+
+async def test_a_restart_of_the_bus_in_the_middle_disturbs_neither_phases_nor_lock(
+    machine: Machine,
+) -> None:
+    rig = machine.rig
+    await machine.start()
+    await rig.request_reboot()
+    await until(machine.terminating)
+    await rig.restart_bus_alone()
+    await machine.logged("failed to monitor shutdown")  # it is on the new bus
+
+    for name in ("web", "dns"):
+        await until(machine.terminating)
+        assert len(rig.lock_files()) == 1
+        await machine.finish(name)
+    await until(lambda: not rig.lock_files())
+    assert await machine.is_marked()
+    assert all(await machine.gauges())
 
 
 @pytest.mark.parametrize("restart", ["restart_bus", "restart_logind"])
@@ -237,6 +270,19 @@ async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path
             assert (await machine.node()).metadata.annotations == {}
             assert (list(machine.rig.drop_ins.iterdir()), len(machine.rig.reloads)) == ([], 2)
             assert "Forbidden" not in machine.log.read_text()
+            await a_renewed_cordon_stays(plane, api)
+
+
+async def a_renewed_cordon_stays(plane: ControlPlane, api: Api) -> None:
+    node = ApiNode(api, SystemClock(), "b", log=print)
+    await node.announce()
+    plane.kubectl("uncordon", "b")
+    plane.kubectl("cordon", "b")
+    await node.withdraw()
+
+    found = plane.get("node", "b")
+    assert found["spec"].get("unschedulable")
+    assert "annotations" not in found["metadata"]
 
 
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:

@@ -85,7 +85,9 @@ class Machine:
         await until(lambda: self.log.read_text().count(words) >= times)
 
     async def add_node(self, name: str) -> None:
-        body = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}
+        """With a label: the API server keeps no managedFields for an object created empty."""
+        meta = {"name": name, "labels": {"kubernetes.io/hostname": name}}
+        body = {"apiVersion": "v1", "kind": "Node", "metadata": meta}
         await self.api.create(NODES.ref(name), body)
 
     async def add_pod(self, name: str, **more: Any) -> None:

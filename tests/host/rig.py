@@ -104,6 +104,19 @@ class Rig:
         await self.start_bus()
         await self.start_logind()
 
+    async def restart_bus_alone(self) -> None:
+        """Leave logind running: it keeps track of its locks, but is not on the new bus."""
+        daemon = self._processes.pop(0)
+        daemon.kill()
+        daemon.wait()
+        with suppress(EOFError, OSError):
+            await self.bus.wait_for_disconnect()  # type: ignore[no-untyped-call]
+        await self.start_bus()
+
+    def lock_files(self) -> list[Path]:
+        """The pipe that logind keeps for each lock until it is released."""
+        return sorted((self.root / "run/systemd/inhibit").glob("*.ref"))
+
     async def stop(self) -> None:
         while self._processes:
             self._kill_last()

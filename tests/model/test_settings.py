@@ -263,6 +263,7 @@ SPEC_10_4 = {
 OURS = {
     "power_poll_s": 10,
     "power_proof_s": 15,
+    "reboot_limit_s": 900,
     "stock_out_memory_most_s": 900,
     "provisioner_status_s": 1,
     "moved_pods_limit_s": 600,

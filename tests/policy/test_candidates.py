@@ -19,8 +19,9 @@ from tests.builders import (
     pod,
     provisioner,
 )
+from unmoor.lifecycle.shutdown import marks
 from unmoor.model import names
-from unmoor.model.base import Object
+from unmoor.model.base import Condition, Object
 from unmoor.model.disruption import Disruption, DisruptionPhase, LeftOut, LeftOutReason
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
@@ -99,6 +100,26 @@ def test_why_not(objects: list[Object], reason: Reason, event: str) -> None:
 
     assert (found.reason, found.event, found.method) == (reason, event, METHOD)
     assert found.subject.name == "a"
+
+
+@pytest.mark.parametrize(
+    ("by", "ready", "after_s", "words"),
+    [
+        ("kubelet", "False", 3600, "it is shutting down"),
+        ("agent", "True", 3600, "it is shutting down"),
+        ("agent", "Unknown", 899, "it may be rebooting"),
+        ("agent", "Unknown", 900, "it is wanted"),
+        ("nobody", "Unknown", 1, "it is wanted"),
+    ],
+)
+def test_a_shutdown_holds_a_node(by: str, ready: str, after_s: float, words: str) -> None:
+    message = "node is shutting down" if by == "kubelet" else ""
+    said = Condition(type="Ready", status=ready, message=message, last_transition_time=at(0))
+    marked = node(taints=(marks.TAINT,) if by == "agent" else ())
+    found = judged(builders.changed(marked, status__conditions=(said,)), machine(), after_s=after_s)
+
+    assert words in found.verdict.message
+    assert (found.candidate is None) == (found.verdict.reason is Reason.SHUTTING_DOWN)
 
 
 @pytest.mark.parametrize("label", [names.CAPACITY_TYPE, names.ZONE])

@@ -10,8 +10,9 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
 from unmoor.lifecycle.shutdown.protocol import Mounts, Notice
-from unmoor.model.base import ObjectMeta
+from unmoor.model.base import JSON, ObjectMeta
 from unmoor.model.pod import Pod, PodSpec, PodStatus
+from unmoor.policy.shutdown import status
 from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Bucket, Config
 from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.shutdown_driver import ShutdownDriver
@@ -61,6 +62,7 @@ class MemoryNode:
         self.unmount_at: dict[str, float] = {}
         self.write_s = 0.0
         self.is_announced = False
+        self.statuses: dict[str, JSON] = {}
         self.notices: list[Notice] = []
         self._clock = clock
 
@@ -87,6 +89,7 @@ class MemoryNode:
 
     async def kill(self, pod: Pod, _grace_s: int) -> None:
         await self._clock.sleep(self.stop_s.get(pod.name, 1))
+        self.statuses[pod.name] = status.terminated(pod, self._clock.now().wall)["status"]
         self.pods.pop(pod.name, None)
 
 

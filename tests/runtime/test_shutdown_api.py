@@ -14,7 +14,9 @@ from hypothesis import strategies as st
 from tests import builders
 from tests.scenarios import virtual
 from tests.sim.actors.cluster import TYPES_BY_NAME, Cluster, in_virtual_time
+from unmoor.lifecycle import effects
 from unmoor.lifecycle.shutdown import marks
+from unmoor.lifecycle.shutdown.deletion import PODS_AT_ONCE
 from unmoor.lifecycle.shutdown.protocol import Log, Record
 from unmoor.model import names
 from unmoor.model.kinds import EVENTS, NODES, PODS
@@ -24,10 +26,12 @@ from unmoor.policy.shutdown.config import Bucket, Config
 from unmoor.policy.shutdown.published import Published
 from unmoor.runtime.around import ApiAround, Call
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
-from unmoor.runtime.shutdown_api import PODS_AT_ONCE, ApiNode
+from unmoor.runtime.shutdown_api import ApiNode
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.shutdown_ports import ShutdownPorts
 from unmoor.sim.actors.kubelet import STOP_SECONDS, HollowKubelets
+from unmoor.sim.apiserver import Manners
+from unmoor.sim.direct import DirectApi
 from unmoor.sim.faults import ApiFaults, FaultyApi
 from unmoor.sim.logind import LogindClient, SimulatedLogind
 
@@ -102,7 +106,7 @@ async def booted(
 @asynccontextmanager
 async def populated() -> AsyncIterator[Cluster]:
     """Pods web and dns, which take 4 s to stop, and three that the agent must leave alone."""
-    cluster, slow = Cluster(), {STOP_SECONDS: "4"}
+    cluster, slow = Cluster(manners=Manners(tracks_node_managers=True)), {STOP_SECONDS: "4"}
     async with cluster.playing(HollowKubelets(cluster.stage, TYPES_BY_NAME)):
         await cluster.add_node("a")
         await cluster.add_node("b")
@@ -169,6 +173,68 @@ async def test_a_reboot_removes_our_marks_and_no_others(config: Config, cordoned
         async with booted(cluster.api, cluster.clock, "a", config):
             assert marks_on(cluster.node("a")) == (set() if cordoned == "never" else {"cordon"})
             assert cluster.server.get(NODE)["spec"]["taints"] == theirs
+
+
+@in_virtual_time
+async def test_a_cordon_that_a_person_renewed_while_the_machine_was_off_stays() -> None:
+    async with populated() as cluster:
+        async with booted(cluster.api, cluster.clock) as agent:
+            await agent.shut_down()
+        kubectl = DirectApi(cluster.server, manager="kubectl")
+        for value in (None, True):
+            await kubectl.patch(NODE, {"spec": {"unschedulable": value}})
+        async with booted(cluster.api, cluster.clock):
+            assert marks_on(cluster.node("a")) == {"cordon"}
+
+
+@in_virtual_time
+async def test_the_agent_inherits_the_cordon_of_a_withdrawn_command() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        await cluster.patch(NODE, effects.cordon(builders.node(), disruption="d").body)
+        await agent.shut_down()
+        await cluster.patch(NODE, effects.uncordon((await cluster.listed(NODES))[0]).body)
+        await cluster.wait(1)
+        assert marks_on(cluster.node("a")) == ALL_MARKS
+
+        agent.logind.cancel()
+        await cluster.wait(1)
+        assert marks_on(cluster.node("a")) == set()
+
+
+@pytest.mark.parametrize(
+    ("after_s", "priority_class", "deleted"),
+    [
+        (0.5, "", [("web", 20), ("late", 19), ("dns", 10)]),
+        (0.5, names.SYSTEM_NODE_CRITICAL, [("web", 20), ("dns", 10), ("late", 10)]),
+        (5.5, "", [("web", 20), ("dns", 10), ("late", 8)]),
+    ],
+)
+@in_virtual_time
+async def test_a_pod_that_is_bound_after_the_signal_is_terminated(
+    after_s: float, priority_class: str, deleted: object
+) -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        agent.logind.request_shutdown()
+        await cluster.wait(after_s)
+        await cluster.add_pod("late", "a", priorityClassName=priority_class)
+        await agent.shut_down()
+
+        assert (agent.deleted, cluster.pods("late")) == (deleted, [])
+
+
+@in_virtual_time
+async def test_a_cancel_spares_a_pod_whose_deletion_has_not_got_through() -> None:
+    async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
+        before = cluster.status(PODS, "web")
+        agent.refusal = lambda call: Unreachable("down") if call.verb == "delete" else None
+        agent.logind.request_shutdown()
+        await cluster.wait(3)
+        assert cluster.status(PODS, "web")["reason"] == "Terminated"
+        agent.logind.cancel()
+        agent.refusal = lambda _: None
+        await cluster.wait(SETTLED_S)
+
+        assert (agent.deleted, cluster.status(PODS, "web")) == ([], before)
 
 
 @in_virtual_time
@@ -240,6 +306,25 @@ async def test_the_lock_is_held_until_no_volume_is_in_use() -> None:
         delay = asyncio.create_task(agent.shut_down())
         await cluster.wait(2.5)
         await cluster.patch(NODE, {"status": {"volumesInUse": None}}, "status")
+
+        assert await delay == 3
+
+
+@pytest.mark.parametrize("kept", [["agent"], []], ids=["attached", "not attached"])
+@in_virtual_time
+async def test_the_volume_of_a_spared_pod_is_not_waited_for(kept: list[str]) -> None:
+    cluster = Cluster()
+    await cluster.add_node("a")
+    for name in ("agent", "db"):
+        volume = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
+        await cluster.add_pod(name, "a", volumes=[volume])
+    await cluster.patch(NODE, {"status": {"volumesInUse": [*kept, "db"]}}, "status")
+    async with booted(cluster.api, cluster.clock) as agent:
+        delay = asyncio.create_task(agent.shut_down())
+        await cluster.wait(1)
+        await cluster.delete(PODS.ref("db", "default"), 0)
+        await cluster.wait(1.5)
+        await cluster.patch(NODE, {"status": {"volumesInUse": kept}}, "status")
 
         assert await delay == 3
 

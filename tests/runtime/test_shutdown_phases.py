@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from tests import builders
 from tests.runtime.shutdown_rig import BOTH, Rig, periods, pod, table
 from tests.sim.actors.cluster import in_virtual_time
+from unmoor.lifecycle.shutdown.phases import LATE_PODS_MOST
 from unmoor.lifecycle.shutdown.protocol import Record
+from unmoor.model.base import Condition
 from unmoor.model.pod import Pod
+from unmoor.model.taint import Toleration
 from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Config
 from unmoor.sim.virtual import EPOCH
 
@@ -19,7 +25,6 @@ ANY_PHASE = tuple(pod(phase, phase=phase) for phase in ("Running", "Failed", "Su
 @pytest.mark.parametrize(
     ("config", "pods", "graces"),
     [
-        (periods(30, 10), ANY_PHASE, [20, 20, 20]),
         (periods(30, 10), BOTH, [20, 10]),  # MGR-2
         (periods(30, 10), FOUR, [20, 2, 10, 2]),  # MGR-3
         (periods(30, 10), (*FOUR, pod("c", 0, 1000)), [20, 2, 20, 10, 2]),  # MGR-4
@@ -37,6 +42,23 @@ async def test_each_pod_is_killed_once(config: Config, pods: list[Pod], graces: 
 
         assert [grace_s for _, _, grace_s in rig.kills] == graces
         assert (rig.admits(), len(rig.logind.locks), rig.logind.drop_in_s) == (False, 0, None)
+
+
+@in_virtual_time
+async def test_mgr_1_pods_of_any_phase_are_killed_once_and_say_why() -> None:
+    async with Rig(periods(30, 10), ANY_PHASE, limit_s=40).running() as rig:
+        await rig.wait(1)
+        assert (rig.admits(), rig.node.is_announced, len(rig.logind.locks)) == (True, False, 1)
+        await rig.signal(60)
+
+        assert (rig.admits(), rig.node.is_announced, rig.logind.drop_in_s) == (False, True, None)
+        assert rig.kills == [(1, one.name, 20) for one in ANY_PHASE]
+        statuses = [rig.node.statuses[one.name] for one in ANY_PHASE]
+        assert [one["phase"] for one in statuses] == ["Failed", "Failed", "Succeeded"]
+        for one in statuses:
+            assert one["reason"] == "Terminated"
+            assert one["message"] == "Pod was terminated in response to imminent node shutdown."
+            assert {c["type"]: c["status"] for c in one["conditions"]}["DisruptionTarget"] == "True"
 
 
 @in_virtual_time
@@ -250,3 +272,60 @@ async def test_reg_3_each_lock_is_closed_once() -> None:
 
     assert rig.order("inhibit", "release") == ["inhibit", "release"] * 2
     assert rig.logind.locks == {foreign}
+
+
+@pytest.mark.parametrize(
+    ("at", "killed"),
+    [
+        (0.02, (0.04, "late", 20)),
+        (1.5, (1.5, "late", 18)),
+        (2.5, (2.5, "late", 18)),
+        (4, (4, "late", 16)),
+    ],
+    ids=["announcing", "unmounting", "settling", "flushing"],
+)
+@in_virtual_time
+async def test_a_late_pod_holds_the_lock_in_any_stage(at: float, killed: object) -> None:
+    async with Rig(pods=[pod("web")]).running() as rig:
+        rig.node.write_s, rig.node.unmount_at, rig.node.stop_s = 3, {"web": 2}, {"late": 10}
+        await rig.signal(at)
+        rig.driver.pod_bound(pod("late"))
+        await rig.wait(60)
+
+        assert rig.kills[1:] == [killed]
+        assert rig.times("release") == [rig.times("kill")[1] + 10 + 3]
+
+
+@pytest.mark.parametrize(
+    ("how", "kills"), [("tolerates", 0), ("names the node", 0), ("scheduled", LATE_PODS_MOST)]
+)
+@in_virtual_time
+async def test_replacements_are_not_killed_without_end(how: str, kills: int) -> None:
+    scheduled = Condition(type="PodScheduled", status="True")
+    first = builders.changed(
+        builders.pod(),
+        spec__tolerations=(Toleration(operator="Exists"),) if how == "tolerates" else (),
+        status__conditions=() if how == "names the node" else (scheduled,),
+    )
+    async with Rig(pods=[first]).running() as rig:
+        await rig.signal(0.5)
+        for number in range(LATE_PODS_MOST + 1):
+            rig.driver.pod_bound(builders.changed(first, metadata__uid=str(number)))
+        await rig.wait(60)
+
+        assert len(rig.kills) == 1 + kills
+
+
+@pytest.mark.parametrize(("fault", "exit_at"), [("", 3), ("error", 10.5), ("hang", 10.5)])
+@in_virtual_time
+async def test_an_exit_after_a_cancel_waits_for_the_marks_to_go(fault: str, exit_at: float) -> None:
+    async with Rig().running() as rig:
+        rig.node.write_s = 3
+        await rig.signal(0.25)
+        exiting = asyncio.create_task(rig.driver.prepare_exit())
+        await rig.wait(0.25)
+        rig.faults["withdraw"] = fault
+        rig.logind.cancel()
+        await exiting
+
+        assert (rig.clock.now().mono, rig.node.is_announced) == (exit_at, bool(fault))

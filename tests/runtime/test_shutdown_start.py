@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from tests.runtime.shutdown_rig import Rig, periods, table
+from tests.runtime.shutdown_rig import Rig, periods, pod, table
 from tests.sim.actors.cluster import in_virtual_time
 from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.policy.shutdown.config import Config
@@ -195,3 +195,17 @@ async def test_reg_4_the_end_time_goes_into_the_end_gauge() -> None:
 
     gauges = [one.args for one in rig.calls if one.method == "set_gauges"]
     assert gauges == [(0, 0), (UNIX_S, 0), (UNIX_S, UNIX_S + 2)]
+
+
+@pytest.mark.parametrize("lasts_s", [0.5, 9])
+@in_virtual_time
+async def test_a_restart_after_the_phases_keeps_their_times(lasts_s: float) -> None:
+    async with Rig().running() as rig:
+        await rig.signal(50)
+    rig.node.pods["replacement"] = pod("replacement")
+    async with rig.running():
+        await rig.wait(lasts_s)
+
+    assert rig.kills[2:] == [(50, "replacement", 20)]
+    assert rig.records.stored == Record(EPOCH, EPOCH + timedelta(seconds=2))
+    assert rig.records.gauges == (UNIX_S, UNIX_S + 2)

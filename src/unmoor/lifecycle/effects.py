@@ -208,8 +208,16 @@ def uncordon(node: Node, *, was_taken_back: bool = False, why: str = "") -> Patc
     if node.metadata.annotations.get(names.CORDONED) == node.disruption:
         annotations[names.CORDONED] = None
     if node.is_cordoned_by_us and not was_taken_back:
-        body["spec"] = {"unschedulable": None}
+        body = releasing_cordon(node)
+        body["metadata"]["annotations"][names.DISRUPTION] = None
     return patch_as_seen(node, body, why=why)
+
+
+def releasing_cordon(node: Node) -> dict[str, Any]:
+    """The merge patch that lifts a cordon of ours; during a shutdown the agent inherits it."""
+    if node.is_cordoned and node.has_shutdown_taint:
+        return {"metadata": {"annotations": {names.CORDONED: names.SHUTDOWN_CLAIM}}}
+    return {"metadata": {"annotations": {names.CORDONED: None}}, "spec": {"unschedulable": None}}
 
 
 def adopt(node: Node, cluster: str, *, why: str = "") -> Patch:

@@ -191,6 +191,9 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     power_proof_s: Annotated[
         float, Meta(description="a report that a machine is off is proof this long after asking")
     ] = 15.0
+    reboot_limit_s: Annotated[
+        float, Meta(description="a node that is not Ready after its agent's shutdown stays so long")
+    ] = 15 * MINUTE
     # Draining
     cordon_quiet_s: Annotated[
         float,

@@ -80,6 +80,11 @@ class Node(Object):
         return any(map(is_going_soon, self.spec.taints))
 
     @property
+    def has_shutdown_taint(self) -> bool:
+        """Its agent has announced a shutdown, and has not seen a cancel or a boot since."""
+        return any(one.key == names.SHUTTING_DOWN for one in self.spec.taints)
+
+    @property
     def is_cordoned_by_us(self) -> bool:
         """Its cordon came with its deletion, or with the command whose name it bears (R27).
 

@@ -20,6 +20,7 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.model import names
+from unmoor.model.base import condition_of
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment, later, rfc3339
@@ -29,6 +30,7 @@ from unmoor.model.snapshot import View
 from unmoor.policy import backoff, drain, nomination, ownership, pause, pods, protection, stalls
 from unmoor.policy.command import Candidate, Found, Judged
 from unmoor.policy.roster import Roster
+from unmoor.policy.shutdown import status
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 BLOCKED = "DeprovisioningBlocked"
@@ -156,6 +158,8 @@ def _holding(roster: Roster, candidate: Candidate, method: Method) -> Iterator[V
     if errors:
         message = f"its provisioner is not valid: {errors[0]}"
         yield _blocked(node, machine, method, Reason.PROVISIONER_INVALID, message)
+    if words := _is_shutting_down(view, node, moment):
+        yield _blocked(node, machine, method, Reason.SHUTTING_DOWN, words)
     coming = nomination.nominated_for(view, node, moment)
     if coming is not None:
         message = f"it is nominated for the pending pod {coming.namespace}/{coming.name}"
@@ -164,6 +168,18 @@ def _holding(roster: Roster, candidate: Candidate, method: Method) -> Iterator[V
         yield _blocked(node, machine, method, Reason.REPLACEMENT_FAILED, words)
     if (left_alone := _left_alone(view, candidate, method, moment)) is not None:
         yield left_alone
+
+
+def _is_shutting_down(view: View, node: Node, moment: Moment) -> str:
+    """A reboot is no reason to remove a node. One that stays off must not be kept for ever."""
+    if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
+        return "it is shutting down"
+    ready = condition_of(node.status.conditions, "Ready") if node.has_shutdown_taint else None
+    since = ready.last_transition_time if ready else None
+    limit_s = view.settings.cadence.reboot_limit_s
+    if since is None or not moment.is_recent(since, limit_s):
+        return ""
+    return f"it may be rebooting; it is left alone until {rfc3339(later(since, limit_s))}"
 
 
 def _left_alone(view: View, candidate: Candidate, method: Method, moment: Moment) -> Verdict | None:

@@ -52,6 +52,8 @@ class Reason(StrEnum):
     PROVISIONER_MISSING = "provisioner-missing"
     PROVISIONER_INVALID = "provisioner-invalid"
     """Field, value and remedy."""
+    SHUTTING_DOWN = "shutting-down"
+    """The node shuts down, or has done so and may be rebooting: until when it is waited for."""
     NOMINATED = "nominated"
     TAKEN_BACK = "taken-back"
     WRITE_REFUSED = "write-refused"

@@ -11,34 +11,25 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
 from unmoor.lifecycle.effects import Patch, Publish
-from unmoor.lifecycle.shutdown import marks
+from unmoor.lifecycle.shutdown import deletion, marks
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S, RETRY_S, Log, Mounts, Notice
 from unmoor.model.base import JSON
 from unmoor.model.kinds import NODES, PODS, Resource, ref_of
-from unmoor.model.moment import Moment, doubled_s
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
-from unmoor.policy.shutdown import published, schedule, status
+from unmoor.policy.shutdown import published, status
 from unmoor.runtime.informer import Informer, Jitter
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, PortError, Query, Unreachable
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.store import Store
 
-PODS_AT_ONCE = 16
-"""Each needs a connection; a TLS handshake for every pod would delay the first deletion."""
-TURN_S = 0.5
-"""After this a pod no longer counts among them: a failing webhook must not hold up other pods."""
-REASON_LEAST_S = 2.0
-"""A deletion waits this long, or a quarter of the grace, for the reason to be recorded."""
-PAUSE_S = 0.2
-TRANSIENT = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.CONFLICT, HTTPStatus.TOO_MANY_REQUESTS)
 NODE_WRITES_MAX = 6
-PUBLISH_PAUSE_MOST_S = 60.0
 
 
 class ApiNode:
@@ -61,12 +52,16 @@ class ApiNode:
         self._store.subscribe(self._changed)
         self._node_changed = asyncio.Event()
         self._stopping: dict[str, asyncio.Event] = {}
-        self._permits = asyncio.Semaphore(PODS_AT_ONCE)
+        self._permits = asyncio.Semaphore(deletion.PODS_AT_ONCE)
+        self._undeleted: dict[str, Pod] = {}
+        """By uid: pods that may have been given the reason, and are not known to be deleted."""
+        self._volumes_kept = 0
         self.synced = asyncio.Event()
         """Set once the node and its pods have been listed."""
 
     async def run(self, driver: ShutdownDriver, jitter: Jitter) -> None:
         """Run the driver that has this node as a port, and the watches, until cancelled."""
+        self._store.subscribe(partial(self._report_bound, driver))
         informer = Informer(self._api, self._store, self._clock, jitter=jitter, report=self._report)
         queries = {
             NODES.kind: Query(fields=f"metadata.name={self._name}"),
@@ -96,19 +91,28 @@ class ApiNode:
         """The pods that can be terminated through the API, as last seen."""
         await self.synced.wait()
         pods = self._store.pods_on(self._name)
-        return [pod for pod in pods if published.is_terminated_by_agent(pod, self._own_pod)]
+        active = [pod for pod in pods if self._is_active(pod)]
+        spared = [pod for pod in pods if not (self._is_active(pod) or pod.is_terminal)]
+        if (node := self._store.node(self._name)) is not None:
+            self._volumes_kept = deletion.volumes_kept(node, active, spared)
+        return active
 
     async def announce(self) -> None:
         """Cordon and taint the node, and set our condition. Raises PortError."""
-        await self._converge(lambda node: marks.announce(node, self._clock.now().wall))
+        await self._converge(lambda node, _: marks.announce(node, self._clock.now().wall))
 
     async def withdraw(self) -> None:
-        """Remove what ``announce`` wrote. Raises PortError."""
+        """Remove what ``announce`` wrote, and the reason from pods that stay. Raises PortError."""
         await self._converge(marks.withdraw)
+        for pod in list(self._undeleted.values()):
+            await self._clear_reason(pod)
+            self._undeleted.pop(pod.uid, None)
 
     async def uninstall(self) -> None:
         """Remove all that an agent writes to its Node. Raises PortError."""
-        await self._converge(lambda node: marks.withdraw(node) or marks.maintain(node, None))
+        await self._converge(
+            lambda node, managers: marks.withdraw(node, managers) or marks.maintain(node, None)
+        )
 
     async def publish(self, notice: Notice) -> None:
         """Queue an event."""
@@ -128,38 +132,40 @@ class ApiNode:
         return {pod.uid: [volume.name for volume in pod.spec.volumes] for pod in held}
 
     async def flush(self) -> None:
-        """Send the events, and wait for the kubelet to report that no volume is in use.
+        """Send the events, and wait for the kubelet to report the pods' volumes as unmounted.
 
         A volume that stays in ``status.volumesInUse`` is not detached for six minutes.
         """
         await self._recorder.flush()
-        while ((await self._read()).get("status") or {}).get("volumesInUse"):
+        while await self._count_volumes_in_use() > self._volumes_kept:
             await self._clock.sleep(RETRY_S)
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Record the reason, delete the pod, and wait until it has stopped. Raises ApiError."""
-        began, deletion = self._clock.now(), None
+        timing, request = deletion.begin(pod, grace_s, self._clock.now()), None
         try:
             async with self._permits:
-                deletion = asyncio.create_task(self._delete(pod, grace_s, began))
-                await asyncio.wait([deletion], timeout=TURN_S)
-            await deletion
+                request = asyncio.create_task(self._delete(pod, timing))
+                await asyncio.wait([request], timeout=deletion.TURN_S)
+            await request
         finally:
-            if deletion is not None:
-                deletion.cancel()
+            if request is not None:
+                request.cancel()
         while (held := self._held(pod)) is not None and not held.is_terminal:
             await self._stopping.setdefault(pod.uid, asyncio.Event()).wait()
 
-    async def _delete(self, pod: Pod, override_s: int, began: Moment) -> None:
-        ref, grace_s = ref_of(pod), schedule.effective_grace_s(pod, override_s)
+    async def _delete(self, pod: Pod, timing: deletion.Timing) -> None:
+        ref = ref_of(pod)
 
         def delete() -> Awaitable[JSON]:
-            left_s = max(grace_s - int(self._clock.now().mono - began.mono), 1)
+            left_s = timing.grace_left_s(self._clock.now())
             return self._api.delete(ref, DeleteOptions(uid=pod.uid, grace_s=left_s))
 
-        await self._record_reason(pod, began.after(max(REASON_LEAST_S, grace_s / 4)))
+        self._undeleted[pod.uid] = pod
+        await self._record_reason(pod, timing.reason_until)
         try:
             await self._retried(pod, delete)
+            self._undeleted.pop(pod.uid, None)
         except ApiError as error:
             if error.is_absence_of(ref):
                 self._store.forget(PODS.kind, pod.key, pod.uid)
@@ -179,21 +185,36 @@ class ApiNode:
                 why = str(error) or "no answer in time"
                 self._log(Log("warning", "Failed to record why a pod ends", f"{ref}: {why}"))
 
+    async def _clear_reason(self, pod: Pod) -> None:
+        held, ref = self._held(pod), ref_of(pod)
+        if held is None or held.is_deleting or held.is_terminal:
+            return
+        body = status.undisrupted() | {"metadata": {"uid": pod.uid}}
+        try:
+            await self._api.patch(ref, body, how="strategic", subresource="status")
+        except ApiError as error:
+            if deletion.is_retried(error.code):
+                raise
+            self._log(Log("warning", "Failed to restore the status of a pod", f"{ref}: {error}"))
+
     async def _retried(self, pod: Pod, request: Callable[[], Awaitable[JSON]]) -> JSON:
         """Repeat a request until it succeeds or is refused; the caller bounds the time."""
-        pause_s = PAUSE_S
+        retries = 0
         while True:
+            retry_after_s = None
             try:
                 with suppress(Unreachable, TimeoutError):
                     async with asyncio.timeout(CALL_LIMIT_S):
                         return await request()
             except ApiError as error:
-                may_pass = error.code in TRANSIENT or error.code >= HTTPStatus.INTERNAL_SERVER_ERROR
-                if not may_pass or self._held(pod) is None:
+                if not deletion.is_retried(error.code) or self._held(pod) is None:
                     raise
-                pause_s = error.retry_after_s or pause_s
-            await self._clock.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S)
+                retry_after_s = error.retry_after_s
+            await self._clock.sleep(deletion.pause_s(retries, retry_after_s))
+            retries += 1
+
+    def _is_active(self, pod: Pod) -> bool:
+        return published.is_terminated_by_agent(pod, self._own_pod)
 
     def _held(self, pod: Pod) -> Pod | None:
         """The pod as it is now; None once it is gone or waits only for finalizers."""
@@ -208,6 +229,10 @@ class ApiNode:
         elif old is not None and old.uid in self._stopping:
             self._stopping.pop(old.uid).set()
 
+    def _report_bound(self, driver: ShutdownDriver, _kind: str, old: Any, new: Any) -> None:
+        if isinstance(new, Pod) and (old is None or old.uid != new.uid) and self._is_active(new):
+            driver.pod_bound(new)
+
     def _report(self, resource: Resource[Any], problem: str) -> None:
         self._log(Log("warning", "A watch failed", f"{resource.plural}: {problem}"))
 
@@ -221,17 +246,24 @@ class ApiNode:
                 raise
             return {}
 
-    async def _converge(self, next_patch: Callable[[Node], Patch | None]) -> None:
-        """Patch the Node until nothing is left to do. The watch may lag, so it is read first."""
+    async def _count_volumes_in_use(self) -> int:
+        return len(((await self._read()).get("status") or {}).get("volumesInUse") or ())
+
+    async def _converge(self, next_patch: Callable[[Node, Sequence[JSON]], Patch | None]) -> None:
+        """Patch the Node until nothing is left to do. The watch may lag, so it is read first.
+
+        ``next_patch`` gets the Node and its ``managedFields``.
+        """
         answer = await self._read()
         for _ in range(NODE_WRITES_MAX):
             if not answer:
                 return
             self._store.fold(NODES.kind, answer)
             node = self._store.node(self._name)
-            if node is None or (patch := next_patch(node)) is None:
+            managers = answer["metadata"].get("managedFields") or ()
+            if node is None or (patch := next_patch(node, managers)) is None:
                 return
-            seen = {"uid": node.uid, "resourceVersion": patch.resource_version}
+            seen = {"uid": node.uid, "resourceVersion": answer["metadata"]["resourceVersion"]}
             body = patch.body | {"metadata": patch.body.get("metadata", {}) | seen}
             try:
                 answer = await self._api.patch(
@@ -264,9 +296,8 @@ class ApiNode:
                 await self._node_changed.wait()
                 continue
             try:
-                await self._converge(next_patch)
+                await self._converge(lambda node, _: next_patch(node))
             except PortError as error:
                 self._log(Log("warning", "Failed to annotate the node", str(error)))
-            # Also after a success: somebody may be writing another value.
-            await self._clock.sleep(doubled_s(PAUSE_S, writes, PUBLISH_PAUSE_MOST_S))
+            await self._clock.sleep(marks.maintenance_pause_s(writes))
             writes += 1

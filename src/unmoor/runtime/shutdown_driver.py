@@ -16,6 +16,7 @@ from typing import assert_never
 
 from unmoor.lifecycle.shutdown import graceful, protocol
 from unmoor.lifecycle.shutdown.protocol import Call, Immediate, Input, Result
+from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.config import Config
 from unmoor.runtime.shutdown_ports import ShutdownPorts
 
@@ -26,26 +27,22 @@ class ShutdownDriver:
     def __init__(self, config: Config, ports: ShutdownPorts) -> None:
         """Nothing happens before ``run``."""
         self._ports = ports
-        self._first = graceful.start(config)
-        self.state = self._first.state
-        self._awaited: dict[asyncio.Task[None], bool] = {}
-        """What is under way, and whether it ends with the bus connection."""
+        self.state = graceful.start(config).state
+        self._awaited: dict[asyncio.Task[None], Call] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._saving = asyncio.Lock()
         self._changed = asyncio.Event()
         self._ended = asyncio.Event()
         self._bug: Exception | None = None
-        self._is_killer_remote = False
 
     async def run(self, *, is_killer_remote: bool = False) -> None:
         """Run, once, until cancelled. No failure of a port ends it; the lock goes with it.
 
-        A remote killer may be unreachable for a while, so no kill of its is given up before the
-        phase ends: higher priorities would overtake a pod that was never told to stop (R73).
+        ``is_killer_remote``: a kill is a request that may not arrive. It is then retried until its
+        phase ends, and cancelled with the shutdown (R73).
         """
-        self._is_killer_remote = is_killer_remote
         try:
-            self._apply(self._first)
+            self._apply(graceful.start(self.state.config, is_killer_remote=is_killer_remote))
             await self._ended.wait()
             assert self._bug is not None
             raise self._bug
@@ -69,6 +66,15 @@ class ShutdownDriver:
         await self.until(lambda state: not state.is_starting)
         return "" if self.state.link.has_started else self.state.link.error
 
+    async def prepare_exit(self) -> None:
+        """Return when a shutdown under way has finished, or was cancelled and is cleaned up."""
+        self._take(protocol.Stop())
+        await self.until(lambda state: state.may_exit)
+
+    def pod_bound(self, pod: Pod) -> None:
+        """Report a new pod, on a node that cannot reject it during a shutdown."""
+        self._take(protocol.PodBound(pod))
+
     def _take(self, event: Input) -> None:
         if self._ended.is_set():
             return
@@ -84,8 +90,7 @@ class ShutdownDriver:
             if isinstance(effect, Immediate):
                 self._do(effect)
             else:
-                is_on_bus = isinstance(effect, protocol.Bus | protocol.Override)
-                self._spawn(self._attempt(effect), is_on_bus=is_on_bus)
+                self._spawn(self._attempt(effect), effect)
         self._wake_at(transition.wake_at)
         self._changed.set()
         self._changed.clear()
@@ -96,9 +101,9 @@ class ShutdownDriver:
         if at is not None:
             self._timer = asyncio.get_running_loop().call_at(at, self._take, protocol.Tick())
 
-    def _spawn(self, work: Coroutine[None, None, None], *, is_on_bus: bool) -> None:
+    def _spawn(self, work: Coroutine[None, None, None], call: Call) -> None:
         task = asyncio.create_task(work, name="shutdown call")
-        self._awaited[task] = is_on_bus
+        self._awaited[task] = call
         task.add_done_callback(lambda done: self._awaited.pop(done, None))
 
     def _do(self, effect: Immediate) -> None:
@@ -108,9 +113,10 @@ class ShutdownDriver:
                 case protocol.Release(lock):
                     ports.logind.release(lock)
                 case protocol.Disconnect():
-                    for task in [one for one, is_on_bus in self._awaited.items() if is_on_bus]:
-                        self._abandon(task)
+                    self._abandon_all(protocol.Bus, protocol.Override)
                     ports.logind.disconnect()
+                case protocol.AbandonKills():
+                    self._abandon_all(protocol.Kill)
                 case protocol.SetGauges(record):
                     ports.telemetry.set_gauges(_unix_s(record.start_time), _unix_s(record.end_time))
                 case protocol.Log():
@@ -122,10 +128,9 @@ class ShutdownDriver:
                 self._do(protocol.Log("error", "An effect failed", f"{effect}: {error!r}"))
 
     async def _attempt(self, call: Call) -> None:
-        task, limit_s = asyncio.current_task(), protocol.limit_s(call)
+        task = asyncio.current_task()
         assert task is not None
-        if self._is_killer_remote and isinstance(call, protocol.Kill) and self.state.run:
-            limit_s = max(limit_s, self.state.run.phase_left_s(self._ports.clock.now()))
+        limit_s = graceful.call_limit_s(self.state, call, self._ports.clock.now())
 
         def expire() -> None:
             # Not asyncio.timeout: that would wait for a port that ignores its cancellation.
@@ -152,6 +157,10 @@ class ShutdownDriver:
     def _abandon(self, task: asyncio.Task[None]) -> None:
         del self._awaited[task]
         task.cancel()
+
+    def _abandon_all(self, *kinds: type[Call]) -> None:
+        for task in [one for one, call in self._awaited.items() if isinstance(call, kinds)]:
+            self._abandon(task)
 
     def _call(self, call: Call) -> Awaitable[Result]:
         ports = self._ports
@@ -195,7 +204,7 @@ class ShutdownDriver:
     async def _subscribe(self) -> None:
         signals = await self._ports.logind.subscribe()
         if asyncio.current_task() in self._awaited:
-            self._spawn(self._listen(signals), is_on_bus=True)
+            self._spawn(self._listen(signals), protocol.Bus("subscribe"))
 
     async def _listen(self, signals: AsyncIterator[object]) -> None:
         with suppress(Exception, asyncio.CancelledError):  # however it ends, the bus is lost

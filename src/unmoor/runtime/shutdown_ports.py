@@ -1,7 +1,7 @@
 """What does a shutdown manager need from the outside?
 
 A method may raise anything, and a coroutine may hang: it is cancelled at its limit
-(``lifecycle.shutdown.protocol.limit_s``), and no phase waits for it beyond its own time.
+(``lifecycle.shutdown.graceful.call_limit_s``), and no phase waits for it beyond its own time.
 
 Must not: hold policy, or know any adapter.
 """

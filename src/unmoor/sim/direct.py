@@ -93,7 +93,7 @@ class DirectApi:
         """Several faces of one server may share a decoder. ``manager``: who owns what we write."""
         self._server = server
         self._decoder = decoder or Decoder()
-        self._terms = Terms(manager=manager) if server.manners.tracks_managers else PLAIN
+        self._terms = Terms(manager=manager) if server.manners.tracks("Node") else PLAIN
         self._apply_terms = Terms(manager=manager, force=True)
         """An apply takes fields over from other managers, as controllers should."""
 

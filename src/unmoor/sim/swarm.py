@@ -28,7 +28,9 @@ from unmoor.sim import manifests, settled, virtual
 from unmoor.sim import truth as true
 from unmoor.sim.actors.kubelet import KubeletDelays
 from unmoor.sim.allowances import Allowances
+from unmoor.sim.apiserver import EASY
 from unmoor.sim.checkers import Breach, Checkers
+from unmoor.sim.direct import DirectApi
 from unmoor.sim.draws import APPS, CLUSTER, ELSEWHERE, Draw, draw
 from unmoor.sim.faults import NEVER
 from unmoor.sim.mischief import Crew, Meddling
@@ -95,6 +97,8 @@ def run_seed(
 class Run:
     """One world in the making. A subclass is another family of worlds (``shutdowns``)."""
 
+    _manners = EASY
+
     def __init__(
         self,
         drawn: Draw,
@@ -107,7 +111,9 @@ class Run:
         self._draw = drawn
         self._seconds = seconds
         delays = PATIENT if drawn.demands.boot_s is None else _slow(drawn.demands.boot_s)
-        self._world = World(drawn.seed, cloud=cloud, types=types, delays=delays)
+        self._world = World(
+            drawn.seed, cloud=cloud, types=types, delays=delays, manners=self._manners
+        )
         self._witness = Witness(self._time_s)
         self._truth = Truth(
             self._world.server,
@@ -120,7 +126,8 @@ class Run:
             unseen_s=_unseen_s(drawn), blind_s=_blind_s(drawn), respect_s=_respect_s(drawn)
         )
         self._checkers = self._new_checkers()
-        self._people = People(self._world.api, self._world.clock, drawn, self._allowances)
+        kubectl = DirectApi(self._world.server, manager="kubectl")
+        self._people = People(kubectl, self._world.clock, drawn, self._allowances)
         self._crew = Crew(self._world, drawn, cloud, self._witness, self._checkers, meddling)
         self._shortages = Shortages(self._world.api, self._world.clock, drawn.demands.shortages)
         self._nodes = 0

@@ -20,7 +20,7 @@ from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.sim import virtual
 from unmoor.sim.actors.actor import Actor, Stage
 from unmoor.sim.actors.kubelet import HOLLOW
-from unmoor.sim.apiserver import Server
+from unmoor.sim.apiserver import EASY, Manners, Server
 from unmoor.sim.direct import DirectApi
 
 P = ParamSpec("P")
@@ -51,9 +51,10 @@ class Cluster:
         wrap: Callable[[Api, virtual.VirtualClock], Api] | None = None,
         *,
         at_once: int = 1,
+        manners: Manners = EASY,
     ) -> None:
         self.clock = virtual.VirtualClock()
-        self.server = Server(clock=self.clock.wall, seed=seed)
+        self.server = Server(clock=self.clock.wall, seed=seed, manners=manners)
         self.api: Api = DirectApi(self.server)
         over = wrap(self.api, self.clock) if wrap else self.api
         self.stage = Stage(over, self.clock, Random(seed), at_once=at_once)

@@ -192,6 +192,26 @@ async def test_reg_5_no_pod_is_scheduled_or_admitted(restarts: int) -> None:
 
 
 @in_virtual_time
+async def test_a_workload_fails_with_its_node_unless_it_was_moved_off_before() -> None:
+    async with Scene().up() as scene:
+        for app in ("moved", "left"):
+            await scene.create(kinds.DEPLOYMENTS, app, workload(app, 1))
+        await scene.wait(10)
+        await scene.add_node("other")
+        await scene.patch(NODES.ref(scene.name), {"spec": {"unschedulable": True}})
+        await scene.delete(kinds.ref_of(scene.pods("moved")[0]))
+        await scene.wait(10)
+        serving = scene.running("moved")
+        assert (len(serving), len(scene.running("left"))) == (1, 1)
+        await scene.reboot(1)
+        assert (scene.running("moved"), scene.running("left")) == (serving, [])
+        await scene.wait(60)
+
+        failed = [pod for pod in scene.pods() if pod.status.phase == "Failed"]
+        assert [pod.metadata.labels["app"] for pod in failed] == ["left"]
+
+
+@in_virtual_time
 async def test_owners_replace_their_pods_and_a_critical_daemon_runs_until_its_phase() -> None:
     async with Scene().up() as scene:
         await scene.create(kinds.DEPLOYMENTS, "web", workload("web", 1))

@@ -28,7 +28,7 @@ from unmoor.host.state_file import StateFile
 from unmoor.host.systemd import Notifier
 from unmoor.kube import config as kubeconfig
 from unmoor.kube.client import ClientSettings, KubeApi
-from unmoor.lifecycle.shutdown.graceful import State
+from unmoor.lifecycle.shutdown.graceful import WITHDRAW_S, State
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S, Log
 from unmoor.policy.shutdown.config import Parsed
 from unmoor.runtime.clock import SystemClock, monotonic_s
@@ -174,8 +174,8 @@ async def _until_stopped(driver: ShutdownDriver, notifier: Notifier) -> None:
     if not _is_idle(driver.state):
         log.info("finishing the shutdown before stopping")
         link = driver.state.link
-        notifier.extend_timeout(max(link.limit_s, link.requested_s) + CALL_LIMIT_S)
-        await driver.until(_is_idle)
+        notifier.extend_timeout(max(link.limit_s, link.requested_s) + WITHDRAW_S + CALL_LIMIT_S)
+    await driver.prepare_exit()
 
 
 async def _report(options: AgentOptions, driver: ShutdownDriver, notifier: Notifier) -> None:

@@ -62,9 +62,10 @@ class Remover:
 
         async def uncordon(now: Node) -> None:
             if direct_rules.is_claimed(now):
-                meta = {"annotations": {names.CORDONED: None}}
-                await self._patch(now, {"metadata": meta, "spec": {"unschedulable": None}})
-                self._note(f"node {now.name} is uncordoned again")
+                body = effects.releasing_cordon(now)
+                await self._patch(now, body)
+                said = "is uncordoned again" if "spec" in body else "stays cordoned: it shuts down"
+                self._note(f"node {now.name} {said}")
 
         async def attempt(node: Node) -> None:
             why = "interrupted"

@@ -10,7 +10,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.lifecycle.explaining.document import Gate, Result
-from unmoor.lifecycle.shutdown import marks
 from unmoor.model.base import condition_of
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -18,7 +17,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy.shutdown import taint_record
 from unmoor.policy.shutdown.situation import Situation, outlook, situation_of
-from unmoor.policy.shutdown.status import NOT_READY_MESSAGE
+from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
 
 class State(NamedTuple):
@@ -62,9 +61,7 @@ def state_of(node: Node) -> State | None:
             return state._replace(remedy=remedy)
     elif ready is not None and ready.status == "Unknown":
         state = LOST
-    elif any(one.key == marks.TAINT.key for one in node.spec.taints) or (
-        ready is not None and NOT_READY_MESSAGE in ready.message
-    ):
+    elif node.has_shutdown_taint or is_announced_by_kubelet(node):
         state = SHUTTING_DOWN
     elif node.is_ready:
         return None

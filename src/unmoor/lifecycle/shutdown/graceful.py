@@ -11,17 +11,18 @@ Must not: know whether pods are ended by a kubelet, the API or a container runti
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import datetime
 from typing import assert_never
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.shutdown import inhibitor, phases
+from unmoor.lifecycle.shutdown import inhibitor, phases, protocol
 from unmoor.lifecycle.shutdown.inhibitor import Calling, GaveUp, Link, Waiting, Watching
 from unmoor.lifecycle.shutdown.protocol import (
     RETRY_S,
+    AbandonKills,
     Bus,
     BusLost,
+    Call,
     CheckVolumes,
     Done,
     Effect,
@@ -35,10 +36,12 @@ from unmoor.lifecycle.shutdown.protocol import (
     Mark,
     Notice,
     Override,
+    PodBound,
     Record,
     Save,
     SetGauges,
     Signal,
+    Stop,
     Tick,
     Value,
     discard,
@@ -46,6 +49,8 @@ from unmoor.lifecycle.shutdown.protocol import (
 from unmoor.model.moment import Moment, earliest
 from unmoor.policy.shutdown.config import Config
 
+WITHDRAW_S = phases.FLUSH_S
+"""How long an exit waits for the marks of a cancelled shutdown to be removed."""
 DETECTED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown event")
 CANCELLED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown cancellation")
 EXCEEDED = Notice(
@@ -80,14 +85,22 @@ class Marks(Value):
 
 
 class State(Value):
-    """``run``: the shutdown under way. ``stored_start``: of one that an earlier process began."""
+    """``run``: the shutdown under way. ``stored``: the record that an earlier process left.
+
+    ``is_killer_remote``: a kill is a request that may not have arrived yet.
+    ``exit_at``: until when a process that is told to stop waits for its marks to be removed.
+    """
 
     config: Config
     link: Link
     marks: Marks = Marks()
     run: phases.Run | None = None
     runs: int = 0
-    stored_start: datetime | None = None
+    stored: Record = Record()
+    is_killer_remote: bool = False
+    is_stopping: bool = False
+    exit_at: float | None = None
+    may_exit: bool = False
 
     @property
     def is_shutting_down(self) -> bool:
@@ -114,9 +127,9 @@ class Transition(Value):
     wake_at: float | None = None
 
 
-def start(config: Config) -> Transition:
+def start(config: Config, *, is_killer_remote: bool = False) -> Transition:
     """Begin. An inactive manager only removes what an earlier one has left on the Node (R22)."""
-    state = State(config, Link(config.requested_s))
+    state = State(config, Link(config.requested_s), is_killer_remote=is_killer_remote)
     if config.is_active:
         return Transition(state, (Load(),))
     marks = Marks(wanted=False, is_writing=True)
@@ -137,13 +150,36 @@ def advance(state: State, event: Input, moment: Moment) -> Transition:
         run = phases.proceed(run, moment, out, is_announced=marks.written is True)
         if isinstance(run.stage, phases.Finished):
             link = inhibitor.release(link, out)
-    after = replace(state, link=link, marks=marks, run=run)
+    after = _exiting(replace(state, link=link, marks=marks, run=run), moment)
     wake_at = earliest(
         link.stage.until if isinstance(link.stage, Waiting) else None,
         marks.retry_at,
+        None if after.may_exit else after.exit_at,
         run.wake_at if run else None,
     )
     return Transition(after, tuple(out), wake_at)
+
+
+def call_limit_s(state: State, call: Call, moment: Moment) -> float:
+    """Seconds after which a call that starts now has failed.
+
+    No remote kill is given up before its phase ends: higher priorities would overtake a pod that
+    was never told to stop (R73).
+    """
+    if state.is_killer_remote and isinstance(call, Kill) and state.run is not None:
+        return max(protocol.limit_s(call), state.run.phase_left_s(moment))
+    return protocol.limit_s(call)
+
+
+def _exiting(state: State, moment: Moment) -> State:
+    """A process that is told to stop first finishes the phases, or removes its marks."""
+    if not state.is_stopping:
+        return state
+    if state.is_shutting_down:
+        return replace(state, exit_at=None, may_exit=state.is_finished)
+    exit_at = moment.after(WITHDRAW_S) if state.exit_at is None else state.exit_at
+    is_marked = state.runs > 0 and state.marks.written is not False
+    return replace(state, exit_at=exit_at, may_exit=not is_marked or moment.mono >= exit_at)
 
 
 def _take(state: State, event: Input, moment: Moment, out: list[Effect]) -> State:
@@ -155,6 +191,10 @@ def _take(state: State, event: Input, moment: Moment, out: list[Effect]) -> Stat
                 return _signalled(state, moment, out, is_preparing=value)
             out.append(Log("warning", "Ignored a malformed PrepareForShutdown", repr(value)))
             return state
+        case Stop():
+            return replace(state, is_stopping=True)
+        case PodBound(pod):
+            return replace(state, run=state.run and phases.add_late(state.run, pod, moment, out))
         case BusLost():
             error = "the connection to the system bus was lost"
             return replace(state, link=inhibitor.fail(state.link, error, moment, out))
@@ -174,29 +214,28 @@ def _signalled(state: State, moment: Moment, out: list[Effect], *, is_preparing:
         if isinstance(link.stage, Watching):
             link = inhibitor.acquire(link, out)
     elif state.run is None or state.is_finished:
-        state = _begin(replace(state, stored_start=None), moment, out)
+        state = _begin(replace(state, stored=Record()), moment, out)
     # A signal proves the link: from here on it is never given up, or a cancel would be missed.
     return replace(state, link=replace(link, has_started=True))
 
 
 def _begin(state: State, moment: Moment, out: list[Effect]) -> State:
     limit_s = max(state.link.limit_s, state.link.requested_s)
-    start_time = state.stored_start
-    if start_time is None or not moment.is_recent(start_time, limit_s):
-        start_time = moment.wall
     out += [DETECTED, Log("info", DETECTED.message)]
     marks = _write(replace(state.marks, wanted=True, retry_at=None), moment, out)
-    run = phases.begin(state.runs + 1, state.config.buckets, start_time, limit_s, moment, out)
-    return replace(state, marks=marks, run=run, runs=run.number, stored_start=None)
+    run = phases.begin(state.runs + 1, state.config.buckets, state.stored, limit_s, moment, out)
+    return replace(state, marks=marks, run=run, runs=run.number, stored=Record())
 
 
 def _cancel(state: State, moment: Moment, out: list[Effect]) -> State:
-    """R22: phases not begun are dropped; kills under way go on."""
+    """R22: phases not begun are dropped; pods that were told to stop go on stopping."""
     if state.run is not None:
         out += [CANCELLED, Log("info", CANCELLED.message)]
+        if state.is_killer_remote:
+            out.append(AbandonKills())
         if not isinstance(state.run.stage, phases.Saving | phases.Finished):
             phases.record_end(state.run, moment, out)
-    return replace(state, marks=replace(state.marks, wanted=False), run=None, stored_start=None)
+    return replace(state, marks=replace(state.marks, wanted=False), run=None, stored=Record())
 
 
 def _write(marks: Marks, moment: Moment, out: list[Effect]) -> Marks:
@@ -213,7 +252,7 @@ def _answered(state: State, answer: Done | Failed, moment: Moment, out: list[Eff
         case Load():
             if isinstance(answer, Done) and isinstance(record := answer.result, Record):
                 out.append(SetGauges(record))
-                state = replace(state, stored_start=None if record.end_time else record.start_time)
+                state = replace(state, stored=record)
             return replace(state, link=inhibitor.call(state.link, Calling(Bus("connect")), out))
         case Mark(written) if isinstance(answer, Done):
             return replace(state, marks=Marks(state.marks.wanted, written))

@@ -3,6 +3,7 @@
     Listing -> Announcing -> (Killing -> Unmounting) for each bucket with pods
             -> Settling -> Flushing -> Saving -> Finished
 
+A pod that is bound late leads back to Killing, from any stage before Saving.
 Every stage has a monotonic time ``until`` at which it ends whatever the ports do, and none is after
 the run's deadline. Functions append their effects to ``out``.
 
@@ -18,6 +19,7 @@ from typing import TypeAlias, assert_never
 
 from msgspec.structs import replace
 
+from unmoor.lifecycle.shutdown import marks
 from unmoor.lifecycle.shutdown.protocol import (
     CALL_LIMIT_S,
     RETRY_S,
@@ -50,6 +52,10 @@ SETTLE_S = 2.0
 FLUSH_S = 2 * CALL_LIMIT_S
 """Leaves time for a second attempt after one that hangs."""
 SAVE_S = 1.0
+HALT_S = 90.0
+"""How long a machine may run on after logind's delay: systemd's default stop timeout."""
+LATE_PODS_MOST = 250
+"""A node's worth. While the node cannot be marked, every replacement may be bound to it again."""
 KILLING_TIMED_OUT = "Shutdown manager pod killing time out"
 
 
@@ -78,8 +84,10 @@ class Killing(Value):
     pods: tuple[Pod, ...]
 
 
-class Unmounting(Asking):
+class Unmounting(Asking, kw_only=True):
     """They have stopped; their volumes are still mounted."""
+
+    pods: tuple[Pod, ...]
 
 
 class Settling(Value):
@@ -109,6 +117,8 @@ class Run(Value):
     """One shutdown. ``started`` and ``deadline`` are monotonic times.
 
     ``ahead``: the phases not yet begun. ``killing``: uids of pods whose kill has not returned.
+    ``priority``: of the phase begun last. ``owners``: uids of the controllers of killed pods.
+    ``kept``: the record of an earlier process that has finished this shutdown already.
     """
 
     number: int
@@ -119,6 +129,10 @@ class Run(Value):
     stage: Stage
     ahead: tuple[schedule.Group, ...] = ()
     killing: frozenset[str] = frozenset()
+    priority: int = 0
+    owners: frozenset[str] = frozenset()
+    late_pods: int = 0
+    kept: Record | None = None
 
     @property
     def wake_at(self) -> float | None:
@@ -135,24 +149,31 @@ class Run(Value):
 def begin(
     number: int,
     buckets: tuple[Bucket, ...],
-    start_time: datetime,
+    stored: Record,
     limit_s: float,
     moment: Moment,
     out: list[Effect],
 ) -> Run:
-    """Begin a shutdown that was signalled at ``start_time`` and may last ``limit_s`` from then."""
+    """Begin a shutdown that may last ``limit_s``; resume it if ``stored`` is its record.
+
+    A record with an end may also be that of a cancelled shutdown, so the phases run in full.
+    """
+    kept = stored if moment.is_recent(stored.end_time, limit_s + HALT_S) else None
+    start_time = None if stored.end_time else stored.start_time
+    if start_time is None or not moment.is_recent(start_time, limit_s):
+        start_time = moment.wall
     started = moment.mono - moment.since_s(start_time)
     requested_s = sum(one.period_s for one in buckets)
     until = max(started + requested_s, moment.after(CALL_LIMIT_S))
     listing = Listing(min(until, started + limit_s), ListPods(number))
-    record = Record(start_time)
+    record = kept or Record(start_time)
     out += [listing.call, SetGauges(record), Save(record)]
-    return Run(number, buckets, start_time, started, started + limit_s, listing)
+    return Run(number, buckets, start_time, started, started + limit_s, listing, kept=kept)
 
 
 def record_end(run: Run, moment: Moment, out: list[Effect]) -> Save:
     """Publish and store the end time; return the call that stores it."""
-    save = Save(Record(run.start_time, moment.wall))
+    save = Save(run.kept or Record(run.start_time, moment.wall))
     out += [SetGauges(save.record), save]
     return save
 
@@ -187,6 +208,24 @@ def answered(run: Run, answer: Done | Failed, moment: Moment, out: list[Effect])
             return _leave(run, moment, out)
 
 
+def add_late(run: Run, pod: Pod, moment: Moment, out: list[Effect]) -> Run:
+    """Put a pod that was bound after the list into its phase; if that is over, kill it now."""
+    stage, owner = run.stage, pod.metadata.controller
+    if isinstance(stage, Listing | Saving | Finished) or run.late_pods >= LATE_PODS_MOST:
+        return run
+    if owner is not None and owner.uid in run.owners and not marks.keep_out(pod):
+        return run  # a replacement, whose own replacement would come here too
+    run = replace(run, late_pods=run.late_pods + 1)
+    waiting = [one for group in run.ahead for one in group.pods]
+    ahead = tuple(one for one in schedule.group(run.buckets, [*waiting, pod]) if one.pods)
+    if isinstance(stage, Settling | Flushing):
+        return _kill_next(replace(run, ahead=ahead), moment, out)
+    if isinstance(stage, Announcing) or ahead[0].bucket.priority > run.priority:
+        return replace(run, ahead=ahead)
+    left_s = min(max(int(stage.until - moment.mono), 0), ahead[0].bucket.period_s)
+    return replace(_kill(run, (pod,), left_s, out), stage=Killing(stage.until, (*stage.pods, pod)))
+
+
 def proceed(run: Run, moment: Moment, out: list[Effect], *, is_announced: bool) -> Run:
     """Leave every stage whose work is done or whose time is up."""
     while not isinstance(stage := run.stage, Finished):
@@ -194,7 +233,7 @@ def proceed(run: Run, moment: Moment, out: list[Effect], *, is_announced: bool) 
             check = CheckVolumes(run.number, stage.pods)
             out.append(check)
             until = min(stage.until, moment.after(UNMOUNT_MOST_S))
-            run = replace(run, stage=Unmounting(until, check))
+            run = replace(run, stage=Unmounting(until, check, pods=stage.pods))
         elif isinstance(stage, Announcing | Settling) and is_announced and not run.killing:
             run = _leave(run, moment, out)
         elif moment.mono >= stage.until:
@@ -255,10 +294,15 @@ def _kill_next(run: Run, moment: Moment, out: list[Effect]) -> Run:
     period_s = max(min(group.bucket.period_s, left_s), 0)
     detail = f"priority {group.bucket.priority}, period {period_s} s, pods: {len(group.pods)}"
     out.append(Log("info", "Shutdown manager terminating pods", detail))
-    out += [Kill(run.number, pod, schedule.grace_s(pod, period_s)) for pod in group.pods]
     return replace(
-        run,
+        _kill(run, group.pods, period_s, out),
         stage=Killing(min(moment.after(period_s), run.deadline), group.pods),
         ahead=run.ahead[1:],
-        killing=run.killing | {pod.uid for pod in group.pods},
+        priority=group.bucket.priority,
     )
+
+
+def _kill(run: Run, pods: Sequence[Pod], period_s: int, out: list[Effect]) -> Run:
+    out += [Kill(run.number, pod, schedule.grace_s(pod, period_s)) for pod in pods]
+    owners = {owner.uid for pod in pods if (owner := pod.metadata.controller)}
+    return replace(run, killing=run.killing | {pod.uid for pod in pods}, owners=run.owners | owners)

@@ -110,6 +110,10 @@ class Disconnect(Value):
     """Close the bus connection and abandon the calls on it. Locks stay."""
 
 
+class AbandonKills(Value):
+    """Cancel the kills that have not returned. They get no answer."""
+
+
 class SetGauges(Value):
     """Publish the start and the end time (R24)."""
 
@@ -126,7 +130,7 @@ class Log(Value):
 
 NodeCall: TypeAlias = Mark | ListPods | CheckVolumes | Flush | Notice
 Call: TypeAlias = Load | Save | Bus | Override | Kill | NodeCall
-Immediate: TypeAlias = Release | Disconnect | SetGauges | Log
+Immediate: TypeAlias = Release | Disconnect | AbandonKills | SetGauges | Log
 Effect: TypeAlias = Call | Immediate
 Mounts: TypeAlias = Mapping[str, Sequence[str]]
 """The names of mounted volumes by pod uid."""
@@ -147,6 +151,16 @@ class BusLost(Value):
     """The stream of signals has ended."""
 
 
+class PodBound(Value):
+    """A pod to terminate has appeared on a node that cannot reject it at admission."""
+
+    pod: Pod
+
+
+class Stop(Value):
+    """The process is asked to exit."""
+
+
 class Done(Value):
     """A call has returned."""
 
@@ -162,7 +176,7 @@ class Failed(Value):
     is_timeout: bool = False
 
 
-Input: TypeAlias = Tick | Signal | BusLost | Done | Failed
+Input: TypeAlias = Tick | Signal | BusLost | PodBound | Stop | Done | Failed
 
 
 def discard(event: Input) -> tuple[Release, ...]:

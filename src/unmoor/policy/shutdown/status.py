@@ -1,6 +1,6 @@
 """What do a node that shuts down and its pods say in the API? (004:40-49, 87-97)
 
-The texts are the kubelet's; people and tools compare them literally. Functions return strategic
+The texts are the kubelet's; people and tools compare them literally. Patches are strategic
 merge patches for the ``status`` subresource.
 
 Must not: decide when any of it is written.
@@ -12,6 +12,7 @@ from datetime import datetime
 
 from unmoor.model.base import JSON, condition_of
 from unmoor.model.moment import rfc3339
+from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 
 NOT_READY_REASON = "KubeletNotReady"
@@ -22,6 +23,12 @@ DISRUPTION_REASON = "TerminationByKubelet"
 REJECTED_REASON = "NodeShutdown"
 REJECTED_MESSAGE = "Pod was rejected as the node is shutting down."
 REJECTED_STATUS_MESSAGE = f"Pod was rejected: {REJECTED_MESSAGE}"
+
+
+def is_announced_by_kubelet(node: Node) -> bool:
+    """True while the Ready condition says that the node shuts down."""
+    ready = condition_of(node.status.conditions, "Ready")
+    return ready is not None and NOT_READY_MESSAGE in ready.message
 
 
 def not_ready(now: datetime) -> JSON:
@@ -54,6 +61,12 @@ def disrupted(pod: Pod, now: datetime) -> JSON:
     target |= {"reason": DISRUPTION_REASON, "message": TERMINATED_MESSAGE}
     status = {"reason": TERMINATED_REASON, "message": TERMINATED_MESSAGE, "conditions": [target]}
     return {"status": status}
+
+
+def undisrupted() -> JSON:
+    """Undo ``disrupted``, for a pod that runs on after a cancel."""
+    target = {"type": "DisruptionTarget", "$patch": "delete"}
+    return {"status": {"reason": None, "message": None, "conditions": [target]}}
 
 
 def terminated(pod: Pod, now: datetime) -> JSON:

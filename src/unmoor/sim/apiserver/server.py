@@ -224,7 +224,7 @@ class Server:
             creation.hold_kind(table.resource, body)
             body = form.hold(body)
         own = None
-        if self.manners.tracks_managers:
+        if self.manners.tracks(table.resource.kind):
             own = partial(ownership.of_created, self.store, table, terms)
         return creation.create(self.store, table, namespace, body, dry_run=dry_run, own=own)
 

@@ -18,6 +18,8 @@ class Manners(msgspec.Struct, frozen=True, kw_only=True):
 
     tracks_managers: bool = False
     """New objects have managedFields; others get them with the first apply."""
+    tracks_node_managers: bool = False
+    """The same for Nodes alone, where the agent reads them."""
     checks_types: bool = False
     """Built-in kinds are read as by a decoder: wrong types are refused, what they do not know is
     dropped, and defaults are filled in. Else what comes is stored, so that readers meet objects
@@ -30,6 +32,10 @@ class Manners(msgspec.Struct, frozen=True, kw_only=True):
     """Our custom kinds are served when somebody has created their definitions, not before."""
     takes_all: bool = False
     """Kinds are served, too, that are only stored (``sim.stored``)."""
+
+    def tracks(self, kind: str) -> bool:
+        """True when new objects of this kind have managedFields."""
+        return self.tracks_managers or (self.tracks_node_managers and kind == "Node")
 
 
 EASY = Manners()

@@ -19,6 +19,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.sim import truth as true
 from unmoor.sim import virtual
+from unmoor.sim.apiserver import Manners
 from unmoor.sim.checkers import Breach
 from unmoor.sim.draws import APPS
 from unmoor.sim.mischief import Meddling
@@ -49,6 +50,8 @@ def run_shutdown_seed(
 
 
 class _ShutdownRun(Run):
+    _manners = Manners(tracks_node_managers=True)
+
     @cached_property
     def _rules(self) -> ShutdownCheckers:
         return ShutdownCheckers(self._truth, self._witness, self._allowances, self._draw.settings)
