@@ -145,3 +145,8 @@ def test_an_anonymised_dump_keeps_the_pods_that_shutdowns_left() -> None:
 )
 def test_a_wrong_call_is_explained(call: str, code: int, said: str) -> None:
     assert said in " ".join(run(call, node("a"), code=code).split())
+
+
+def test_prices_are_not_mentioned() -> None:
+    assert "prices" in run("explain node/a", with_agent(), DB)
+    assert "price" not in run(EXPLAIN, with_agent(), DB)

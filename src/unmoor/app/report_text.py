@@ -40,8 +40,11 @@ def show(survey: Survey, output: str, report: object, lines: Iterable[str]) -> N
         print_json(msgspec.to_builtins(report) | {"input": survey.summary()})
         return
     head = [] if survey.is_safe else ["The input is incomplete: see the notes at the end.", ""]
-    source = f"As of {rfc3339(survey.moment.wall)}, from {survey.source}; prices: {survey.prices}."
-    notes = [line for one in survey.warnings() for line in _wrapped("Note: ", one)]
+    prices, warnings = f"; prices: {survey.prices}", survey.warnings()
+    if isinstance(report, ShutdownExplanation):
+        prices, warnings = "", [one for one in warnings if one not in survey.price_notes]
+    source = f"As of {rfc3339(survey.moment.wall)}, from {survey.source}{prices}."
+    notes = [line for one in warnings for line in _wrapped("Note: ", one)]
     for line in (*head, *lines, "", source, *notes):
         click.echo("".join(char if char.isprintable() else "?" for char in line))
 

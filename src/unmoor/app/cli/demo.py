@@ -41,6 +41,7 @@ BEFORE = "before any node went"
     examples=(
         "unmoor demo",
         "unmoor demo ./manifests --pace 10",
+        "unmoor demo --only shutdown",
         "unmoor demo --prices +10%",
         "unmoor demo -o json | jq .checks",
     ),
@@ -54,9 +55,16 @@ BEFORE = "before any node went"
     help="Simulated seconds in a second, 0 for as fast as it goes.  "
     f"[default: {PACE:g} at a terminal, else 0]",
 )
+@click.option(
+    "--only",
+    type=click.Choice(["deprovisioning", "shutdown"]),
+    help="Play one part: the nodes that are removed, or the reboot and the power cut.",
+)
 @price_options
 @output_option
-def demo(folder: Path | None, seed: int, pace: float | None, output: str, **priced: Any) -> None:
+def demo(
+    folder: Path | None, seed: int, pace: float | None, only: str | None, output: str, **priced: Any
+) -> None:
     """Bring a folder's manifests up in a simulated cluster and take nodes out of it.
 
     FOLDER holds Provisioners, workloads and budgets, and perhaps Machines, as YAML; without it, a
@@ -68,16 +76,34 @@ def demo(folder: Path | None, seed: int, pace: float | None, output: str, **pric
     rolled. Then comes what was saved and what it cost. Without FOLDER, a second cluster shows a
     graceful reboot and a power cut. The exit code is 1 if anything did not hold.
     """
-    from rich.console import Console  # noqa: PLC0415 - `unmoor --help` must not import these
+    from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
+    from rich.console import Console  # noqa: PLC0415
 
-    from unmoor.app import manifests, price_books  # noqa: PLC0415
+    if only == "shutdown" and (folder or any(priced.values())):
+        raise click.UsageError("--only shutdown has its own cluster: leave out FOLDER and prices")
+    console = Console(highlight=False, quiet=output == "json")
+    if pace is None:
+        pace = PACE if console.is_terminal else 0.0
+    ending = None if only == "shutdown" else _play_folder(console, folder, seed, pace, priced)
+    shutdowns = None if folder or only == "deprovisioning" else _play_shutdowns(console, seed, pace)
+    checks = [check for part in (ending, shutdowns) if part for check in part.checks]
+    broken = "; ".join(check.what for check in checks if not check.held)
+    if output == "json":
+        body: dict[str, Any] = to_builtins(ending) or {}
+        cost = body.pop("cost", {})
+        print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not broken})
+    if broken:
+        raise Failure(f"this did not hold: {broken}")
+
+
+def _play_folder(
+    console: Console, folder: Path | None, seed: int, pace: float, priced: dict[str, Any]
+) -> Ending:
+    from unmoor.app import manifests, price_books  # noqa: PLC0415 - heavy
     from unmoor.app.cli import lines  # noqa: PLC0415
     from unmoor.app.rehearsal import Rehearsal  # noqa: PLC0415
     from unmoor.sim import virtual  # noqa: PLC0415
 
-    console = Console(highlight=False, quiet=output == "json")
-    if pace is None:
-        pace = PACE if console.is_terminal else 0.0
     notes = manifests.Notes()
     objects = manifests.read(folder or manifests.shipped("shop"), notes=notes)
     offer, about_prices = price_books.offer(priced["prices"], keeps_rest=priced["keep_rest"])
@@ -96,17 +122,7 @@ def demo(folder: Path | None, seed: int, pace: float | None, output: str, **pric
 
     ending = virtual.run(play(), passing=_waits(pace))
     _show_ending(console, ending)
-    shutdowns = None if folder else _play_shutdowns(console, seed, pace)
-    checks = [*ending.checks, *(shutdowns.checks if shutdowns else ())]
-    broken = "; ".join(check.what for check in checks if not check.held)
-    if output == "json":
-        from msgspec import to_builtins  # noqa: PLC0415
-
-        body: dict[str, Any] = to_builtins(ending)
-        cost = body.pop("cost")
-        print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not broken})
-    if broken:
-        raise Failure(f"this did not hold: {broken}")
+    return ending
 
 
 def _play_shutdowns(console: Console, seed: int, pace: float) -> Shutdowns:

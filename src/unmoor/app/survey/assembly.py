@@ -116,6 +116,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         left_out=left_out,
         unread=gaps.unread(found),
         notes=tuple(filter(None, (about_namespaces, *notes, *about_prices))),
+        price_notes=tuple(about_prices),
         raw=found.raw,
         unconverted=found if found.objects["NodePool"] and not is_ours else None,
         is_one_namespace=bool(about_namespaces),

@@ -68,6 +68,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 
     ``source``: the files or the server. ``types``: what is on sale, as recorded in the store.
     ``prices``: the name of the price book, or "unknown". ``notes``: assumptions that were made.
+    ``price_notes``: those of the notes that are about prices.
     ``raw``: the JSON of each object by kind and key, if it was asked for.
     ``is_one_namespace``: the pods look as if they were listed without ``-A``.
     ``unconverted``: what was read, if NodePools were converted from it.
@@ -82,6 +83,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     left_out: tuple[LeftOut, ...] = ()
     unread: tuple[Unread, ...] = ()
     notes: tuple[str, ...] = ()
+    price_notes: tuple[str, ...] = ()
     raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
     is_one_namespace: bool = False
     unconverted: Inventory | None = None
