@@ -1,6 +1,8 @@
 """``unmoor agent --check-config`` with neither a bus nor a cluster."""
 
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -23,6 +25,7 @@ def agent(root: Path, flags: str, file: str = "") -> Result:
     ("flags", "file", "periods"),
     [
         ("", "{shutdownGracePeriod: 30s, shutdownGracePeriodCriticalPods: 10s}", [20, 10]),
+        ("", '{\n\t"shutdownGracePeriod": "30s"\n}', [30, 0]),
         ("--shutdown-grace-period=60", "shutdownGracePeriod: 30s", [60, 0]),
         ("--shutdown-grace-period-by-pod-priority=1000=120,-5=60", "maxPods: 5", [60, 120]),
     ],
@@ -60,3 +63,49 @@ def test_every_error_is_reported(tmp_path: Path, file: str, mode: str) -> None:
     assert done.exit_code == 1
     for words in ("give a KubeletConf", "'Other' is unknown", "requires feature", "priority 'x'"):
         assert words in said
+
+
+@pytest.mark.parametrize("mode", ["", "--check-config"])
+def test_a_misspelt_key_is_named_beside_errors(tmp_path: Path, mode: str) -> None:
+    done = agent(tmp_path, f"{mode} --config-dir={tmp_path}/no", "shutdownGracePeriods: 30s")
+    said = " ".join(done.output.split())
+
+    assert done.exit_code == 1
+    assert "give a readable directory" in said
+    assert "did you mean shutdownGracePeriod?" in said
+
+
+def test_drop_ins_are_merged_as_by_the_kubelet(tmp_path: Path) -> None:
+    table = "shutdownGracePeriodByPodPriority: [{priority: %d, shutdownGracePeriodSeconds: 5}]"
+    (tmp_path / "d/20").mkdir(parents=True)
+    for name, text in {
+        "10.conf": "featureGates: {Other: true}",
+        "20/a.conf": f"shutdownGracePeriod: null\n{table % 1}",
+        "20.conf": table % 2,
+        "30.yaml": table % 3,
+    }.items():
+        (tmp_path / "d" / name).write_text(text)
+    flags = f"--check-config --config-dir={tmp_path}/d"
+    report = json.loads(agent(tmp_path, f"{flags} -o json", "shutdownGracePeriod: 9s").stdout)
+
+    assert [one["priority"] for one in report["schedule"]["phases"]] == [2]
+    gate_off = "featureGates: {GracefulNodeShutdown: false}"
+    assert agent(tmp_path, flags, gate_off).stdout.startswith("The agent is inactive")
+
+
+def test_it_imports_no_heavy_package_that_it_does_not_use() -> None:
+    unmoor = Path(sys.executable).with_name("unmoor")
+    command = [
+        sys.executable,
+        "-Ximporttime",
+        str(unmoor),
+        "agent",
+        "--node-name=a",
+        "--check-config",
+    ]
+    imported = set(
+        subprocess.run(command, capture_output=True, text=True, check=True).stderr.split()
+    )
+
+    assert "dbus_fast" in imported
+    assert not imported & {"rich.console", "numpy", "unmoor.engine", "unmoor.sim"}

@@ -253,6 +253,10 @@ async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path
             await until(lambda: is_refused("cordon b"))
             assert is_refused("delete pod other")
             assert is_refused("label node a team=x")
+            code, said = await machine.run("--check-config", "--node-name=b")
+            assert (code, "deploy/agent/rbac.yaml" in said) == (1, True)
+            assert (await machine.run("--check-config"))[0] == 0
+            assert await machine.is_unmarked()
             agent = await machine.start()
             assert (await until(machine.settings)).limit_s == 300
             await machine.rig.request_reboot()

@@ -41,6 +41,7 @@ def listed(*rows: tuple[object, object]) -> dict[str, object]:
         ({C: "5s"}, [f"{C} {{5s}} must be <= {T} {{0s}}"]),  # CFG-8
         ({T: "-1s"}, [f"{C} {{0s}} must be <= {T} {{-1s}}", f"{T} {{-1s}} {SHORT}"]),  # CFG-9
         (listed((100, 5), (10, 7)), []),  # CFG-9
+        (listed((0, 2**33), (1, 2**33)), [f"the sum of {SECONDS}, {2**34}, must be <= 9223372036"]),
         ([1], ["KubeletConfiguration [1] must be a mapping"]),
         ({T: 30, C: "10s"}, [f"{T} 30 must be a duration with a unit, as in 30s"]),
         (
@@ -93,6 +94,10 @@ def test_by_default_both_gates_are_on_and_nothing_is_active() -> None:
         (listed((0, 60)) | OFF, "has no effect"),
         (listed((7, -3)), "is -3: pods of priority 7 get 0 s"),
         (listed((7, 1), (7, 2)), "has priority 7 2 times"),
+        ({"ShutdownGrace": "9s"}, f"'ShutdownGrace' is ignored; did you mean {T}?"),
+        ({"shutdwonGracePeriod": "9s", "evictionSoftGracePeriod": {}}, f"did you mean {T}?"),
+        ({"featureGates": {GATE.lower(): False, f"Windows{GATE}": True}}, f"mean {GATE}?"),
+        ({LIST: [{"prio": 5, SECONDS: 1}]}, "[0]: unknown key 'prio' is ignored"),
     ],
 )
 def test_what_is_valid_but_unlikely_is_a_warning(document: object, warning: str) -> None:

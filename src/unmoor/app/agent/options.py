@@ -1,10 +1,12 @@
-"""What was the agent told? Its flags, over the fields of a KubeletConfiguration file.
+"""What was the agent told? Its flags, over the fields of a KubeletConfiguration and its drop-ins.
 
 Must not: validate periods (``policy.shutdown.config`` does).
 """
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -14,9 +16,10 @@ from unmoor.policy.shutdown import config
 
 
 class ConfigOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The file, and the periods and gates as typed; "" leaves the file's value."""
+    """The files, and the periods and gates as typed; "" leaves the files' value."""
 
     config_file: Path | None
+    config_dir: Path | None
     period: str
     critical_period: str
     by_priority: str
@@ -41,9 +44,11 @@ class AgentOptions(ConfigOptions, frozen=True, kw_only=True):
 
 
 def configuration(options: ConfigOptions) -> config.Parsed:
-    """Read the file and the flags. Never raises: every error is collected."""
+    """Read the file, the drop-ins and the flags. Never raises: every error is collected."""
     errors: list[str] = []
-    document = _document(options.config_file, errors) if options.config_file else {}
+    document = _document("--config", options.config_file, errors) if options.config_file else {}
+    for path in _drop_ins(options.config_dir, errors) if options.config_dir else ():
+        document = _merged(document, _document("--config-dir", path, errors))
     table = [
         {"priority": _scalar(priority), config.SECONDS: _scalar(seconds)}
         for priority, seconds in _pairs(options.by_priority)
@@ -63,12 +68,41 @@ def configuration(options: ConfigOptions) -> config.Parsed:
     if isinstance(in_file := document.get("featureGates") or {}, dict):
         document["featureGates"] = in_file | gates
     parsed = config.parse(document)
-    return config.Parsed(errors=(*errors, *parsed.errors)) if errors else parsed
+    if errors:
+        return config.Parsed(errors=(*errors, *parsed.errors), warnings=parsed.warnings)
+    return parsed
 
 
-def _document(path: Path, errors: list[str]) -> dict[str, object]:
+def _drop_ins(directory: Path, errors: list[str]) -> Iterator[Path]:
+    """The ``*.conf`` files in the kubelet's order: by name, depth first."""
     try:
-        document = yaml.safe_load(path.read_bytes()) or {}
+        for path in sorted(directory.iterdir()):
+            if path.is_dir() and not path.is_symlink():
+                yield from _drop_ins(path, errors)
+            elif path.name.endswith(".conf"):
+                yield path
+    except OSError as error:
+        errors.append(f"--config-dir {directory}: {error.strerror}; give a readable directory")
+
+
+def _merged(document: dict[str, object], later: dict[str, object]) -> dict[str, object]:
+    """Feature gates are merged by name; any other field is replaced, also the table."""
+    old, new = document.get("featureGates"), later.get("featureGates")
+    if isinstance(old, dict) and isinstance(new, dict):
+        return document | later | {"featureGates": old | new}
+    return document | later
+
+
+def _decoded(content: bytes) -> object:
+    try:
+        return json.loads(content)  # PyYAML refuses JSON that is indented with tabs
+    except ValueError:
+        return yaml.safe_load(content)
+
+
+def _document(flag: str, path: Path, errors: list[str]) -> dict[str, object]:
+    try:
+        document = _decoded(path.read_bytes()) or {}
     except OSError as error:
         why = str(error.strerror)
     except Exception as error:  # noqa: BLE001 - PyYAML lets the errors of its constructors through
@@ -80,7 +114,7 @@ def _document(path: Path, errors: list[str]) -> dict[str, object]:
             why = f"its kind is {document['kind']!r}"
         else:
             return document
-    errors.append(f"--config {path}: {why}; give a KubeletConfiguration in YAML or JSON")
+    errors.append(f"{flag} {path}: {why}; give a KubeletConfiguration in YAML or JSON")
     return {}
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import textwrap
 from collections.abc import Iterator
+from http import HTTPStatus
 
 import msgspec
 
@@ -17,20 +18,27 @@ from unmoor.app.cli.command import Failure
 from unmoor.app.cluster import connected
 from unmoor.host.drop_ins import DEFAULT_LIMIT_S, KEY, Assignment, DropIns
 from unmoor.kube.access import ConfigError
+from unmoor.lifecycle.shutdown.marks import TAINT
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S
+from unmoor.model.base import Ref
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.config import Parsed
 from unmoor.policy.shutdown.published import is_terminated_by_agent
 from unmoor.policy.shutdown.schedule import Schedule, schedule
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.ports import ApiError, PortError, Query
+from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
 LIMITATIONS = (
     "stop static pods: they run until the machine goes down",
     "leave a Terminated pod to look at: pods are deleted, also those without an owner",
     "reject pods at admission: one that names the node or tolerates every taint still starts",
     "stop any pod while the API server is unreachable",
+)
+REFUSED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+NEEDS_RIGHTS = (
+    "apply deploy/agent/rbac.yaml and use a certificate for "
+    "/O=unmoor:agents/CN=unmoor:agent:NODE, not the kubelet's"
 )
 
 
@@ -89,11 +97,13 @@ async def _pods(options: AgentOptions, report: Report) -> list[Pod]:
             asyncio.timeout(CALL_LIMIT_S),
             connected(options.kubeconfig, options.context, SystemClock()) as api,
         ):
-            await api.get(node)
+            await _try_marking(api, node)
             page = await api.list(PODS, Query(fields=f"spec.nodeName={node.name}"))
     except (ConfigError, Failure, PortError, TimeoutError) as error:
         if isinstance(error, ApiError) and error.is_absence_of(node):
             report.errors.append(f"{node} does not exist: give its name with --node-name")
+        elif isinstance(error, ApiError) and error.code in REFUSED:
+            report.errors.append(f"{error}; {NEEDS_RIGHTS}")
         else:
             report.warnings.append(f"pods were not checked: {str(error) or 'no answer in time'}")
         return []
@@ -105,6 +115,14 @@ async def _pods(options: AgentOptions, report: Report) -> list[Pod]:
         elif not pod.is_terminal:
             report.spared.append("/".join(pod.key))
     return pods
+
+
+async def _try_marking(api: Api, node: Ref) -> None:
+    """Cordon and taint as a dry run, so that a refusal shows before a shutdown. Raises ApiError."""
+    taints = ((await api.get(node)).get("spec") or {}).get("taints") or []
+    others = [one for one in taints if one.get("key") != TAINT.key]
+    spec = {"unschedulable": True, "taints": [*others, msgspec.to_builtins(TAINT)]}
+    await api.patch(node, {"spec": spec}, dry_run=True)
 
 
 def lines(report: Report) -> Iterator[str]:

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -90,8 +93,9 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **chosen: Any) ->
     Runs on the node, beside a kubelet whose own graceful shutdown is off, until SIGTERM or SIGINT.
     A shutdown that is under way is finished first.
     """
-    from unmoor.app import logs, web  # noqa: PLC0415 - heavy
-    from unmoor.app.agent import options, process, report  # noqa: PLC0415 - heavy
+    with _lean_imports():
+        from unmoor.app import logs, web  # noqa: PLC0415 - heavy
+        from unmoor.app.agent import options, process, report  # noqa: PLC0415 - heavy
 
     if check_config and uninstall:
         raise click.UsageError("give either --check-config or --uninstall")
@@ -106,12 +110,24 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **chosen: Any) ->
         _show(output, msgspec.to_builtins(found), list(report.lines(found)))
         raise click.exceptions.Exit(1 if found.errors else 0)
     elif parsed.errors:
-        raise Failure(parsed.errors[0], parsed.errors[1:])
+        raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
     else:
         try:
             asyncio.run(process.run(given, parsed, lambda bound: print_ports(output, bound)))
         except web.PortTaken as error:
             raise Failure(str(error)) from None
+
+
+@contextmanager
+def _lean_imports() -> Iterator[None]:
+    """Hide rich, which structlog imports if it can, for a renderer that we do not use."""
+    modules: dict[str, Any] = sys.modules
+    modules.setdefault("rich", None)
+    try:
+        yield
+    finally:
+        if modules["rich"] is None:
+            del modules["rich"]
 
 
 def _show(output: str, document: object, lines: list[str]) -> None:

@@ -20,7 +20,14 @@ _OPTIONS = (
         "config_file",
         type=click.Path(path_type=Path),
         metavar="FILE",
-        help="A KubeletConfiguration with the shutdown fields. The next four flags override it.",
+        help="A KubeletConfiguration with the shutdown fields.",
+    ),
+    click.option(
+        "--config-dir",
+        type=click.Path(path_type=Path),
+        metavar="DIRECTORY",
+        help="Drop-ins (*.conf) that override --config, as for the kubelet. The next four flags "
+        "override both.",
     ),
     click.option(
         "--shutdown-grace-period",
@@ -77,7 +84,7 @@ def override_options(function: Callable[..., Any]) -> Callable[..., Any]:
         typed = {name: given.pop(name) for name in ConfigOptions.__struct_fields__}
         parsed = configuration(ConfigOptions(**typed))
         if parsed.errors:
-            raise Failure(parsed.errors[0], parsed.errors[1:])
+            raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
         for warning in parsed.warnings:
             click.echo(f"unmoor: {warning}", err=True)
         overrides = Overrides(parsed.config if any(typed.values()) else None, limit_s)

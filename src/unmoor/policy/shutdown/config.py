@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import reprlib
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from difflib import get_close_matches
 
 import msgspec
 
@@ -24,6 +25,10 @@ GATE = "GracefulNodeShutdown"
 PRIORITY_GATE = "GracefulNodeShutdownBasedOnPodPriority"
 CRITICAL_PRIORITY = 2_000_000_000
 """Pods of this priority and above are critical."""
+TOTAL_MAX_S = duration.DURATION_LIMIT_NS // 10**9
+"""The longest Go duration, 292 years: the table has the same limit as the two periods."""
+_SIMILARITY = 0.8
+"""From this ratio on, an unknown key counts as a misspelling."""
 
 
 class Bucket(msgspec.Struct, frozen=True, rename="camel"):
@@ -95,9 +100,37 @@ def parse(document: object) -> Parsed:
         critical = _named(CRITICAL_PERIOD, config.critical_period_s)
         errors.append(f"{critical} must be <= {_named(PERIOD, period_s)}")
     errors.extend(_violations(config))
+    unknown = tuple(_unknown_keys(fields, gates))
     if errors:
-        return Parsed(errors=tuple(f"invalid configuration: {error}" for error in errors))
-    return Parsed(config, warnings=tuple(_warnings(config)))
+        invalid = tuple(f"invalid configuration: {error}" for error in errors)
+        return Parsed(errors=invalid, warnings=unknown)
+    return Parsed(config, warnings=(*unknown, *_warnings(config)))
+
+
+def _unknown_keys(fields: Mapping[object, object], gates: Mapping[object, object]) -> Iterator[str]:
+    yield from _misspelt(
+        "KubeletConfiguration",
+        fields,
+        "shutdown",
+        (PERIOD, CRITICAL_PERIOD, BY_PRIORITY, "featureGates"),
+    )
+    yield from _misspelt("featureGates", gates, "graceful", (GATE, PRIORITY_GATE, f"Windows{GATE}"))
+    if isinstance(table := fields.get(BY_PRIORITY), list | tuple):
+        for index, entry in enumerate(table):
+            if isinstance(entry, Mapping):
+                yield from _misspelt(f"{BY_PRIORITY}[{index}]", entry, "", ("priority", SECONDS))
+
+
+def _misspelt(
+    where: str, keys: Iterable[object], word: str, known: tuple[str, ...]
+) -> Iterator[str]:
+    """Warn of each unknown key that contains ``word`` or resembles a known one."""
+    for key in keys:
+        if isinstance(key, str) and key not in known:
+            cutoff = 0 if word in key.lower() else _SIMILARITY
+            shown = key[: duration.TEXT_LIMIT_CHARS]
+            for meant in get_close_matches(shown, known, n=1, cutoff=cutoff):
+                yield f"{where}: unknown key {shown!r} is ignored; did you mean {meant}?"
 
 
 def _violations(config: Config) -> Iterator[str]:
@@ -112,6 +145,8 @@ def _violations(config: Config) -> Iterator[str]:
         yield f"Specifying {BY_PRIORITY} requires feature gate {PRIORITY_GATE}"
     elif config.by_priority and has_period:
         yield f"Cannot specify both {BY_PRIORITY} and {PERIOD} at the same time"
+    if config.by_priority and config.requested_s > TOTAL_MAX_S:
+        yield f"the sum of {SECONDS}, {config.requested_s}, must be <= {TOTAL_MAX_S}"
 
 
 def _warnings(config: Config) -> Iterator[str]:
