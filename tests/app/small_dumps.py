@@ -33,8 +33,8 @@ def node(name: str, kind: str = "m5.large", **meta: Any) -> JSON:
     return made("Node", name, spec, status, labels=labels, **meta)
 
 
-def kept(name: str) -> JSON:
-    return node(name, annotations={names.SCALE_DOWN_DISABLED: "true"})
+def kept(name: str, kind: str = "m5.large") -> JSON:
+    return node(name, kind, annotations={names.SCALE_DOWN_DISABLED: "true"})
 
 
 def pod(name: str, on: str, cpu: str = "300m", owner: str = "ReplicaSet", **spec: Any) -> JSON:
@@ -51,6 +51,12 @@ def pod(name: str, on: str, cpu: str = "300m", owner: str = "ReplicaSet", **spec
         labels={"app": app},
         ownerReferences=owners if owner else [],
     )
+
+
+def near(app: str, key: str = names.HOSTNAME) -> JSON:
+    """A required affinity to the pods of ``app``."""
+    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}}
+    return {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
 
 
 def budget(app: str, allowed: int) -> JSON:

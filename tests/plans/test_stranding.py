@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import kept, node, pod, surveyed
+from tests.app.small_dumps import budget, kept, near, node, pod, surveyed
 from tests.plans.against_run import Trial
 from tests.plans.dumps import random_dump
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model import names
+from unmoor.model.base import JSON
 from unmoor.policy import candidates, consolidation, stranding
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Removal, removal_of
@@ -31,12 +32,14 @@ from unmoor.policy.verdict import Method, Reason
 def test_the_peer_goes_to_an_emptier_node_that_is_too_small_for_both(
     tmp_path: Path, key: str, *, is_for_price: bool, is_held: bool
 ) -> None:
-    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": "db"}}}
-    near = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     nodes = [node("old", "m5.4xlarge"), node("large", "m5.4xlarge"), kept("small")]
     for one, zone in zip(nodes, "bab", strict=True):
         one["metadata"]["labels"] |= {names.ZONE: f"us-east-1{zone}", names.OS: "linux"}
-    pods = [pod("db-0", "old"), pod("web-0", "old", "2", affinity=near), pod("x-0", "large", "13")]
+    pods = [
+        pod("db-0", "old"),
+        pod("web-0", "old", "2", affinity=near("db", key)),
+        pod("x-0", "large", "13"),
+    ]
     survey = surveyed(tmp_path, *nodes, *pods)
     look = Look(survey.store, survey.moment)
     found = candidates.find(look.view, Method.CONSOLIDATION, consolidation.wants, look.moment)
@@ -47,6 +50,35 @@ def test_the_peer_goes_to_an_emptier_node_that_is_too_small_for_both(
     assert (refused is not None) == is_held
     if refused:
         assert all(one in refused.message for one in ("web-0", "db-0", "node small"))
+
+
+def why_old_stays(directory: Path, *objects: JSON) -> str:
+    """What consolidation says of node ``old``; "" when it goes."""
+    survey = surveyed(directory, node("old", "m5.4xlarge"), kept("a", "m5.4xlarge"), *objects)
+    found = consolidation.propose(Look(survey.store, survey.moment))
+    return "".join(o.message for o in found.verdicts if o.subject.name == "old" and o.is_refusal)
+
+
+@pytest.mark.parametrize("key", [names.HOSTNAME, names.ZONE])
+def test_another_moved_pod_takes_the_room_beside_a_peer_that_stays(
+    tmp_path: Path, key: str
+) -> None:
+    moved = (pod("big-0", "old", "8"), pod("web-0", "old", "7", affinity=near("db", key)))
+    staying = (pod("db-0", "b", "2"), kept("b", "m5.4xlarge"), pod("x-0", "a", "7"))
+    why = why_old_stays(tmp_path, *moved, *staying)
+    assert "web-0 would stay Pending" in why if key == names.HOSTNAME else not why
+
+
+@pytest.mark.parametrize(
+    ("key", "allowed", "is_held"),
+    [(names.HOSTNAME, 1, True), (names.HOSTNAME, 2, False), (names.ZONE, 1, False)],
+)
+def test_a_budget_keeps_the_peer_on_the_cordoned_node(
+    tmp_path: Path, key: str, allowed: int, *, is_held: bool
+) -> None:
+    pods = (pod(f"web-{number}", "old", affinity=near("web", key)) for number in range(2))
+    why = why_old_stays(tmp_path, *pods, budget("web", allowed))
+    assert "PodDisruptionBudget default/web" in why if is_held else not why
 
 
 def test_a_drifted_node_that_is_held_says_why(tmp_path: Path) -> None:

@@ -1,15 +1,16 @@
-"""Would the scheduler separate a moved pod from the moved peers that it requires?
+"""Would the scheduler separate a moved pod from the peers that it requires?
 
 The simulation proves that some placement exists. kube-scheduler binds one pod at a time, and may
-put a peer where the pod that needs it by required affinity cannot follow. So such a removal is
-played once more by the default scores, without steering taints, up to ``NODES_MAX`` nodes.
+put a peer where the pod that needs it by required affinity cannot follow, or fill the room beside
+it. So such a removal is played once more by the default scores, without steering taints, up to
+``NODES_MAX`` nodes. And a PodDisruptionBudget may keep the peer on its cordoned node.
 
-Must not: know any method, or simulate anything where no moved pod requires another.
+Must not: know any method, or simulate anything where no moved pod has a required pod affinity.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
@@ -22,12 +23,17 @@ from unmoor.engine.sites import given_value
 from unmoor.model import kinds, names
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
+from unmoor.model.scheduling import PodAffinityTerm
 from unmoor.model.snapshot import View
+from unmoor.policy import drain
 from unmoor.policy.binding import NODES_MAX, Binding, waves_of
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.simulation import Simulation
 from unmoor.policy.verdict import Reason
+
+_EVICTED = "evicted pods"
+"""The name of a place that no node can have."""
 
 
 def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None:
@@ -39,39 +45,101 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
     if simulation is None or len(view.all(kinds.NODES)) > NODES_MAX:
         return None
     moved = [view.all(kinds.PODS)[key] for key in removal.plan.placements]
-    if not any(_peers(view, pod, moved) for pod in moved):
+    if not any(map(_required, moved)):
         return None
+    going = [one.node.name for one in removal.nodes]
+    waves = waves_of(view, going, removal.plan.placements, is_by_size=is_for_price)
+    why = _deadlocked(view, simulation, going, [pod for wave in waves for pod in wave])
+    why = why or _separated(view, simulation, removal, waves, is_for_price=is_for_price)
+    return Refused(Reason.NO_PLACE, why) if why else None
+
+
+def _deadlocked(
+    view: View, simulation: Simulation, going: Sequence[str], moved: Sequence[Pod]
+) -> str:
+    """A budget lets no peer go until a successor is ready, and none is bound before its peer."""
+    covered: dict[Key, list[Pod]] = {}
+    for pod in (one for one in moved if one.is_ready and one.node_name in going):
+        for budget in drain.budgets_over(view, pod):
+            covered.setdefault(budget.key, []).append(pod)
+    for key, pods in covered.items():
+        allowed = max(view.all(kinds.BUDGETS)[key].status.disruptions_allowed, 1)
+        # Those that wait for the last one may have used up the budget before its turn.
+        *earlier, last = pods
+        waiting = [pod.key for pod in earlier if _peers(view, pod, [last])]
+        if len(waiting) < allowed:
+            continue
+        stuck = _refused(simulation, going, [pod for pod in moved if pod is not last])
+        if len(waiting := [pod for pod in waiting if pod in stuck]) >= allowed:
+            return (
+                f"pod {'/'.join(waiting[0])} would stay Pending: its required podAffinity selects "
+                f"pod {'/'.join(last.key)}, which PodDisruptionBudget {'/'.join(key)} would keep "
+                f"on the cordoned node {last.node_name} meanwhile; let the budget allow "
+                f"{len(waiting) + 1} disruptions, or make the affinity preferred"
+            )
+    return ""
+
+
+def _refused(
+    simulation: Simulation, going: Sequence[str], evicted: Sequence[Pod]
+) -> Collection[Key]:
+    """Those that find no place while the other pods are still on the cordoned nodes."""
+    keys = {pod.key for pod in evicted}
+    places = [
+        replace(one, is_cordoned=True, pods=tuple(pod for pod in one.pods if pod.key not in keys))
+        if one.name in going
+        else one
+        for one in simulation.scene.places
+    ]
+    places.append(Place(name=_EVICTED, labels={}, allocatable={}, pods=tuple(evicted)))
+    return simulation.with_places(places).without([_EVICTED]).refused
+
+
+def _separated(
+    view: View,
+    simulation: Simulation,
+    removal: Removal,
+    waves: list[list[Pod]],
+    *,
+    is_for_price: bool,
+) -> str:
     going, usage = [one.node.name for one in removal.nodes], Usage()
     new = [_expected(simulation, one) for one in removal.plan.machines]
     places = [*simulation.scene.places, *new]
     after = Floor.of(view, (one for one in places if one.name not in going), usage)
     binding = Binding(after, Floor.of(view, places, usage), {})
-    left = binding.bind_all(waves_of(view, going, removal.plan.placements, is_by_size=is_for_price))
-    bound = [pod for pod in moved if pod.key in binding.placements]
-    stranded = {pod.key: peers[0] for pod in left if (peers := _peers(view, pod, bound))}
-    if stranded and not is_for_price:
+    left = [pod for pod in binding.bind_all(waves) if _required(pod)]
+    bound = [pod for wave in waves for pod in wave if pod.key in binding.placements]
+    stranded = [pod for pod in left if is_for_price and _peers(view, pod, bound)]
+    if left and not stranded:
         then = (_with_bound(one, bound, binding) for one in places)
         refused = simulation.with_places(then).without(going).refused
-        stranded = {pod: peer for pod, peer in stranded.items() if pod in refused}
+        stranded = [pod for pod in left if pod.key in refused]
     if not stranded:
-        return None
-    pod, peer = min(stranded.items())
-    to = binding.placements[peer]
-    message = (
-        f"pod {'/'.join(pod)} would stay Pending: its required podAffinity selects pod "
-        f"{'/'.join(peer)}, which kube-scheduler is expected to move to "
+        return ""
+    pod = min(stranded, key=lambda one: one.key)
+    pending = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
+    if not (peers := _peers(view, pod, bound)):
+        return (
+            f"{pending} pods on nodes that kube-scheduler is expected to fill with other moved "
+            "pods first; make room there, or make the affinity preferred"
+        )
+    to = binding.placements[peers[0]]
+    return (
+        f"{pending} pod {'/'.join(peers[0])}, which kube-scheduler is expected to move to "
         f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow; "
         "restrict both to nodes that take them together, or make the affinity preferred"
     )
-    return Refused(Reason.NO_PLACE, message)
+
+
+def _required(pod: Pod) -> Sequence[PodAffinityTerm]:
+    affinity = pod.spec.affinity
+    return affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
 
 
 def _peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
     """Those of the others that a required affinity term of the pod selects."""
-    affinity = pod.spec.affinity
-    if affinity is None or affinity.pod_affinity is None:
-        return []
-    selections = (term_of(pod, one, view).selection for one in affinity.pod_affinity.required)
+    selections = (term_of(pod, one, view).selection for one in _required(pod))
     return [one.key for each in selections for one in others if one is not pod and each.has(one)]
 
 
