@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from http import HTTPStatus
 
-from unmoor.app.applying.target import Target
+from unmoor.app.applying.target import Target, is_rejection
 from unmoor.app.cli.command import Failure
 from unmoor.app.draining import Change, Draining, Ports
 from unmoor.lifecycle import effects
@@ -44,7 +44,7 @@ def machine_note(node: Node) -> str:
 
 
 class Remover:
-    """The writes of one command. Methods raise Failure and PortError."""
+    """The writes of one command. Methods raise Failure, Refusal and PortError."""
 
     def __init__(self, target: Target, note: Callable[[str], None]) -> None:
         """``note`` is told what a person has to know afterwards."""
@@ -94,6 +94,12 @@ class Remover:
     async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
         """Drain and delete a node. ``moved`` is recorded first, for a run that comes after."""
         await self._record(node, moved)
+        if moved and (rival := direct_rules.rival_of((await self._target.survey()).store, node)):
+            await self._record(node, ())
+            raise assumptions.Refusal(
+                f"another `unmoor apply` has begun to drain node {rival.name}: let it finish",
+                direct_rules.how_to_skip(rival),
+            )
         await self._drain(node, machine)
         if moved:  # until they are ready, the node is their way back
             await self.settle(moved, direct_rules.how_to_skip(node))
@@ -130,11 +136,17 @@ class Remover:
             self._target.say(f"deleting the Node; {machine_note(now)}")
             seen = DeleteOptions(uid=now.uid, resource_version=now.metadata.resource_version)
             doubt = f"if `kubectl get node {now.name}` shows that its deletion went through: "
+            note = doubt + machine_note(now)
             try:
                 await self._target.api.delete(ref_of(now), seen)
-                doubt = ""
+                note = machine_note(now)
+            except ApiError as error:
+                if is_rejection(error):
+                    note = machine_note(now) if error.is_absence_of(ref_of(now)) else ""
+                raise
             finally:
-                self._note(doubt + machine_note(now))
+                if note:
+                    self._note(note)
 
         await self._as_seen(node, write)
 
@@ -169,7 +181,7 @@ class Remover:
                 if now is not None and now.uid == node.uid:
                     await write(now)
             except ApiError as error:
-                if error.code != HTTPStatus.CONFLICT:
+                if error.code != HTTPStatus.CONFLICT and not error.is_absence_of(ref_of(node)):
                     raise
             else:
                 return

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import asyncio
 from enum import StrEnum
+from math import inf
 from typing import assert_never
 
 import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.applying import direct, submission
-from unmoor.app.applying.target import Target
+from unmoor.app.applying.target import Target, is_rejection
 from unmoor.app.cli.command import Failure
 from unmoor.app.survey import Controller, Survey
 from unmoor.lifecycle.planning import applying, assumptions
@@ -35,7 +36,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.kinds import NODES
 from unmoor.model.node import Node
 from unmoor.model.wording import named
-from unmoor.runtime.ports import PortError
+from unmoor.runtime.ports import ApiError, PortError
 
 
 class State(StrEnum):
@@ -180,21 +181,29 @@ class Run:
             "that object spares the nodes that are not being drained yet"
         )
         if action.commit:
-            await submission.submit(self._target, action.commit, self._plan.digest)
+            try:
+                await submission.submit(self._target, action.commit, self._plan.digest)
+            except ApiError as error:
+                if is_rejection(error):
+                    result.disruption = ""
+                    result.notes.clear()
+                raise
         await submission.follow(self._target, result.disruption)
         result.notes.clear()
         self._progress = replace(self._progress, has_acted=True)
 
     async def _turn(self) -> tuple[Survey, Settle | Follow | Cordon | Remove | Done]:
         """Read the cluster until there is something else to do than to wait."""
-        pauses = self._target.pauses()
+        pauses, since_s = self._target.pauses(), 0.0
         while True:
             waited_s = await anext(pauses)
             survey = await self._survey()
             action = self._next(survey)
             if not isinstance(action, Wait):
                 return survey, action
-            if waited_s >= action.limit_s:
+            if action.limit_s == inf:  # budgets get their time after this, as after our own work
+                since_s, self._progress = waited_s, replace(self._progress, has_acted=True)
+            elif waited_s - since_s >= action.limit_s:
                 raise Refusal(*action.reasons)
             self._target.say(f"waiting: {action.reasons[0]}")
 

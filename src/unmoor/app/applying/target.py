@@ -6,6 +6,7 @@ Must not: write, or answer from a cache.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
 from typing import TypeVar
 
 import msgspec
@@ -25,6 +26,11 @@ POLL_S = 1.0
 """Between two reads of one object."""
 SURVEY_MAX_S = 30.0
 """Between two reads of the whole cluster; the pause doubles up to this."""
+
+
+def is_rejection(error: ApiError) -> bool:
+    """True when the write has certainly not happened; after a server error it may have."""
+    return error.code < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 class Target:

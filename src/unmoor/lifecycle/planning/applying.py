@@ -28,6 +28,7 @@ from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.wording import named
 from unmoor.policy import settling
+from unmoor.policy.look import Look
 
 PATIENCE_S = 90.0
 """After a node has gone, budgets, conditions and nominations may take so long to follow."""
@@ -113,11 +114,14 @@ def next_action(view: View, plan: Plan, progress: Progress, moment: Moment) -> A
     if record and record.is_running and progress.mode is Mode.CONTROLLER:
         return Follow(record.name)
     there = assumptions.nodes_left(view, plan, progress.number)
+    records = assumptions.records_of(view, plan, progress.number)
+    if progress.mode is Mode.CONTROLLER and (busy := [one for one in records if one.is_running]):
+        return Wait((f"disruption/{busy[0].name} is running",))
     if awaited := _awaited(view, there, progress.mode):
         return Wait((awaited,))
     nodes = [one for one in there if not one.is_deleting]
     claimed = _claimed(view, nodes) if nodes and progress.mode is Mode.DIRECT else ()
-    if unsettled := _unsettled(view, record, nodes, claimed):
+    if unsettled := _unsettled(view, records, nodes, claimed):
         return unsettled
     if not nodes:
         return Done(record.name if record else "")
@@ -162,11 +166,12 @@ def _claimed(view: View, nodes: Sequence[Node]) -> tuple[Node, ...]:
 
 
 def _unsettled(
-    view: View, record: Disruption | None, nodes: Sequence[Node], claimed: tuple[Node, ...]
+    view: View, records: Sequence[Disruption], nodes: Sequence[Node], claimed: tuple[Node, ...]
 ) -> Settle | None:
     # One that has succeeded has a message only if it gave up waiting.
-    if record and record.status.message and settling.unsettled(view, record.moved):
-        return Settle(record.moved, "to go on without waiting, make a new plan")
+    for record in records:
+        if record.status.message and settling.unsettled(view, record.moved):
+            return Settle(record.moved, "to go on without waiting, make a new plan")
     for node in nodes:
         if settling.unsettled(view, moved := direct_rules.moved_from(node)):
             return Settle(moved, direct_rules.how_to_skip(node), claimed)
@@ -189,11 +194,13 @@ def _directly(
     if plan.commands[progress.number].replacements:
         raise Refusal(NEEDS_CONTROLLER)
     projected = Projection(view, moment)  # nobody writes the Machines' conditions
-    first = assumptions.confirmed(projected, plan, progress.number, nodes, moment).nodes[0]
+    command = assumptions.confirmed(projected, plan, progress.number, nodes, moment)
+    node = direct_rules.first_to_drain(Look(projected, moment), nodes)
+    first = command.nodes[nodes.index(node)]
     if not progress.has_cordoned:
         stale = tuple(one for one in view.sorted(NODES) if direct_rules.cleanup(view, one))
         return Cordon(tuple(nodes), stale)
     if taken := tuple(one.name for one in nodes if not one.is_cordoned):
         raise Refusal(f"somebody has uncordoned {named(taken)}")
     machine = view.all(MACHINES)["", first.machine]
-    return Remove(nodes[0], machine, settling.baseline(view, [first], moment))
+    return Remove(node, machine, settling.baseline(view, [first], moment))

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine.plan import Plan as Placement
+from unmoor.engine.sites import all_sold
 from unmoor.lifecycle import commitment, doubtful
 from unmoor.lifecycle.planning.document import Plan, Replacement
 from unmoor.model import resources
@@ -26,11 +27,20 @@ from unmoor.model.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
-from unmoor.policy import brakes, holding, methods, pods, protection, rolling, second_thoughts
+from unmoor.policy import (
+    brakes,
+    holding,
+    methods,
+    pods,
+    protection,
+    rolling,
+    second_thoughts,
+    stranding,
+)
 from unmoor.policy.command import Candidate, Command
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Removal
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.simulation import Outcome, Simulation
 from unmoor.policy.verdict import Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
@@ -77,13 +87,26 @@ def check_cluster(view: View, plan: Plan) -> None:
 def nodes_left(view: View, plan: Plan, number: int) -> list[Node]:
     """Return the real nodes of a command that still exist. Raises Refusal for a namesake."""
     found = []
+    removed = {node.uid for one in records_of(view, plan, number) for node in one.nodes}
     for ref in _resolved(view, plan, number):
         if (node := view.node(ref.name)) is None:
             continue
-        if node.uid != ref.uid:
+        if node.uid == ref.uid:
+            found.append(node)
+        elif ref.uid not in removed:  # names that follow from addresses are used again
             raise Refusal(f"node {ref.name} was recreated: its uid is {node.uid}, not {ref.uid}")
-        found.append(node)
     return found
+
+
+def records_of(view: View, plan: Plan, number: int) -> list[Disruption]:
+    """Return the Disruptions that run or have succeeded with any of this command's nodes."""
+    wanted = {ref.machine_uid for ref in _resolved(view, plan, number)}
+    return [
+        one
+        for one in view.sorted(DISRUPTIONS)
+        if one.is_running or one.phase is DisruptionPhase.SUCCEEDED
+        if any(node.machine_uid in wanted for node in one.spec.nodes)
+    ]
 
 
 def record_of(view: View, plan: Plan, number: int) -> Disruption | None:
@@ -153,7 +176,9 @@ def confirmed(
     written = msgspec.convert(commitment.commit(view, command, moment).body, Disruption)
     if row.holds is not None and (wrong := row.holds(look, written, going)):
         _refuse([wrong])
-    if waits := second_thoughts.about(look, Removal(going, command.plan, None, None), row.method):
+    removal = Removal(going, command.plan, None, None)
+    waits = second_thoughts.about(look, removal, row.method)
+    if waits := waits or stranding.about(look, removal, is_for_price=row.is_for_price):
         raise Refusal(waits.message)
     return command
 
@@ -219,13 +244,14 @@ def _placed(
         raise Refusal(f"not all pods would find a place: {outcome.why_not}")
     if row.is_roll:
         with suppress(Refusal):  # the method, too, falls back on the plain outcome
-            return _as_planned(
-                rolling.steered(look, row.method, row.wants, nodes, outcome), planned
-            )
-    return _as_planned(outcome, planned)
+            steered = rolling.steered(look, row.method, row.wants, nodes, outcome)
+            return _as_planned(look.simulation, steered, planned)
+    return _as_planned(look.simulation, outcome, planned)
 
 
-def _as_planned(outcome: Outcome, planned: Sequence[Replacement]) -> Placement:
+def _as_planned(
+    simulation: Simulation, outcome: Outcome, planned: Sequence[Replacement]
+) -> Placement:
     if len(outcome.machines) != len(planned):
         needs = counted(len(outcome.machines), "new machine")
         raise Refusal(f"its pods now need {needs}, and the plan has {len(planned)}")
@@ -238,10 +264,13 @@ def _as_planned(outcome: Outcome, planned: Sequence[Replacement]) -> Placement:
         required = Requirements.from_api(one.requirements)
         if conflict := required.first_conflict(needed.requirements):
             raise Refusal(f"{one.name} does not suit its provisioner or pods any more: {conflict}")
+        required = required.intersection(needed.requirements)
+        if not all_sold((simulation.types[name] for name in one.instance_types), required):
+            raise Refusal(f"none of the instanceTypes of {one.name} is offered as it requires")
         machines.append(
             replace(
                 needed,
-                requirements=required.intersection(needed.requirements),
+                requirements=required,
                 instance_types=one.instance_types,
                 requests=resources.parse_resources(one.requests),
                 price_usd_per_h=one.price_per_hour,

@@ -17,11 +17,13 @@ from unmoor.lifecycle.planning.assumptions import Refusal
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.disruption import MovedOwner
+from unmoor.model.kinds import NODES
 from unmoor.model.machine import Machine
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import protection, settling
+from unmoor.policy.look import Look
 
 CLAIM = "apply"
 """The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""
@@ -35,6 +37,38 @@ def is_claimed(node: Node) -> bool:
 def has_workload(pods: Sequence[Pod]) -> bool:
     """True when one of these pods would be killed by the deletion of its Node."""
     return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
+
+
+def first_to_drain(look: Look, nodes: Sequence[Node]) -> Node:
+    """Return a node whose pods fit elsewhere while the others are cordoned and keep theirs.
+
+    A command is proved for all its nodes gone, but here they go in turns, and a pod cannot follow
+    a peer that has not moved yet. A drain that has begun comes first. Raises Refusal for none.
+    """
+    ordered = sorted(nodes, key=lambda one: names.MOVED not in one.metadata.annotations)
+    if len(nodes) == 1 or not has_workload(look.view.pods_on(ordered[0].name)):
+        return ordered[0]
+    assert look.simulation is not None, "a survey knows the instance types"
+    simulation = look.simulation.with_cordoned({one.name for one in nodes})
+    for node in ordered:
+        outcome = simulation.without([node.name])
+        if outcome.is_possible and not outcome.machines:
+            return node
+    raise Refusal(
+        "its pods fit elsewhere only if its nodes are drained together, which takes a running "
+        "unmoor; or plan fewer nodes with --node"
+    )
+
+
+def rival_of(view: View, node: Node) -> Node | None:
+    """Return another node that a run may be draining: a person's cordon bears no claim.
+
+    Ask after recording on ``node``. Of two runs, at least one then sees the other.
+    """
+    others = (one for one in view.sorted(NODES) if one.uid != node.uid and not one.is_deleting)
+    return next(
+        (n for n in others if n.is_cordoned and names.MOVED in n.metadata.annotations), None
+    )
 
 
 def moved_from(node: Node) -> tuple[MovedOwner, ...]:
