@@ -20,7 +20,7 @@ import msgspec
 from tests.bench.cluster import Cluster
 from tests.bench.gauges import Stopwatch, memory_mb, print_measured
 from unmoor.app.survey import Survey, from_files
-from unmoor.app.survey.assembly import without_gc
+from unmoor.app.survey.assembly import with_rare_gc, without_gc
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.lifecycle.explaining.node import explain
 from unmoor.lifecycle.planning.document import Plan
@@ -67,7 +67,8 @@ def _large(file: Path) -> dict[str, float]:
         if line.startswith("command "):
             found_at.append(watch.cpu_s)
 
-    plan = plan_of(survey.store, survey.moment, progress=heard)
+    with with_rare_gc():
+        plan = plan_of(survey.store, survey.moment, progress=heard)
     return {
         "file_mb": file.stat().st_size / 1e6,
         "left_out": len(survey.left_out),

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
-from unmoor.engine.bulk.crowd import Person
 from unmoor.engine.bulk.numbering import Domains
 from unmoor.engine.bulk.tallies import Tally
+from unmoor.engine.persons import Person
 from unmoor.model import names
 
 

@@ -13,6 +13,7 @@ from tests.app.survey.dumps import NOW, POOLED, ROOM, claimed, node, obj, pod, p
 from tests.plans.dumps import planned
 from unmoor.app.plan_view import sentences
 from unmoor.lifecycle.planning.arrivals import ORDERS_MAX, Arrivals
+from unmoor.lifecycle.planning.caches import Caches
 from unmoor.lifecycle.planning.document import Plan
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names
@@ -90,7 +91,7 @@ def test_a_later_time_does_not_make_a_starting_machine_stuck(tmp_path: Path) -> 
 def test_machines_are_not_ordered_for_one_pod_without_end() -> None:
     survey = surveyed(POOL, pending())
     world = Projection(survey.store, survey.moment)
-    arrivals, ordered = Arrivals(world), 0
+    arrivals, ordered = Arrivals(world, Caches()), 0
     for _ in range(ORDERS_MAX + 2):
         arrivals.admit(0)
         for machine in world.sorted(kinds.MACHINES):

@@ -15,11 +15,14 @@ import msgspec
 
 from unmoor.engine import volumes
 from unmoor.engine.held import Held, held_by
+from unmoor.engine.persons import Persons
 from unmoor.engine.requests import Requests
 from unmoor.engine.scene import Place, Started, Template
 from unmoor.engine.wish import Wish
 from unmoor.model import names, resources
+from unmoor.model.base import Object
 from unmoor.model.instance import InstanceType, Offering
+from unmoor.model.kinds import NAMESPACES
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, Requirements
@@ -60,11 +63,19 @@ class Tenants:
         self.requests = Requests()
         self._known: dict[int, Tenant] = {}
         self._places: dict[str, Occupancy] = {}
+        self._persons = Persons()
+        self._namespaces: tuple[Object, ...] = ()
 
     @property
     def count(self) -> int:
-        """How many pods it keeps."""
-        return len(self._known)
+        """How many pods it keeps, at least."""
+        return max(len(self._known), len(self._persons.pods))
+
+    def persons_in(self, view: View) -> Persons:
+        """Return the persons met so far; none once Namespaces differ, which terms select."""
+        if (namespaces := tuple(view.all(NAMESPACES).values())) != self._namespaces:
+            self._persons, self._namespaces = Persons(), namespaces
+        return self._persons
 
     def of(self, pod: Pod) -> Tenant:
         """Return what is known of a pod on its node.

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene, is_same
+from unmoor.engine.sites import Tenants
 from unmoor.model.pod import Pod
 
 if TYPE_CHECKING:
@@ -26,8 +27,9 @@ class Solver:
     Dropping it costs time only. Not to be used by two threads at a time.
     """
 
-    def __init__(self) -> None:
-        """Start knowing nothing."""
+    def __init__(self, tenants: Tenants | None = None) -> None:
+        """``tenants``: where to remember pods between questions; None: nowhere."""
+        self._tenants = tenants
         self._market: Market | None = None
         self._last: _Answered | None = None
 
@@ -49,7 +51,9 @@ class Solver:
             plan = answers.once_more(last.plan)
         else:
             self._market = self._market or shapes.Market()
-            plan = greedy.solve(scene, asked, is_improved=True, market=self._market)
+            plan = greedy.solve(
+                scene, asked, is_improved=True, market=self._market, tenants=self._tenants
+            )
         self._last = _Answered(scene, asked, plan)
         return plan
 

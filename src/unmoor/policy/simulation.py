@@ -20,6 +20,7 @@ from unmoor.engine.plan import NewMachine, Plan
 from unmoor.engine.refusal import Refusal
 from unmoor.engine.scene import Doubts, Place, Scene, is_same
 from unmoor.engine.scenery import Scenery
+from unmoor.engine.sites import Tenants
 from unmoor.model import resources
 from unmoor.model.base import Key
 from unmoor.model.instance import InstanceType, price_at
@@ -147,12 +148,12 @@ class Simulation:
     def with_places(self, places: Iterable[Place]) -> Simulation:
         """Return the same with these places instead of its own. It is built anew: ask seldom."""
         scene = msgspec.structs.replace(self.scene, places=tuple(places))
-        return Simulation(_following(None, scene, self._what_if), self.types, self._gone)
+        return Simulation(_following(None, scene, self._tenants), self.types, self._gone)
 
     def with_promised(self, places: Mapping[Key, str]) -> Simulation:
         """Return the same, where these pods try these nodes first. It is built anew: ask seldom."""
         scene = msgspec.structs.replace(self.scene, promised=places)
-        return Simulation(_following(None, scene, self._what_if), self.types, self._gone)
+        return Simulation(_following(None, scene, self._tenants), self.types, self._gone)
 
     def without(self, nodes: Collection[str]) -> Outcome:
         """Return what would become of the pods of these nodes if they were gone."""
@@ -224,9 +225,10 @@ class Simulation:
 class Simulator:
     """Keeps what was found out for the last view. Dropping it costs time only."""
 
-    def __init__(self) -> None:
-        """Start knowing nothing."""
-        self._scenery = Scenery()
+    def __init__(self, scenery: Scenery | None = None, tenants: Tenants | None = None) -> None:
+        """``scenery``, ``tenants``: caches to share with others in the same thread."""
+        self._scenery = scenery or Scenery()
+        self._tenants = tenants
         self._first: WhatIf | None = None
         self._last: _Last | None = None
         self._since: float | None = None
@@ -283,10 +285,12 @@ class Simulator:
         """What answers for this scene, when those who wait have a place."""
         first, self._first = self._first, None
         if wanting.pods:
-            first = _following(first, scene, before)
+            first = _following(first, scene, before.tenants if before else self._tenants)
             scene = _with_guests(scene, wanting.pods, first.placed(wanting.pods))
             self._first = first
-        return _following(before, _only_what_is_up(scene), first)
+        return _following(
+            before, _only_what_is_up(scene), first.tenants if first else self._tenants
+        )
 
 
 class _Last(NamedTuple):
@@ -303,12 +307,12 @@ class _Last(NamedTuple):
         return is_alike and is_same(scene, self.scene)
 
 
-def _following(before: WhatIf | None, scene: Scene, other: WhatIf | None) -> WhatIf:
-    """``other``: one that knows what pods ask for already."""
+def _following(before: WhatIf | None, scene: Scene, tenants: Tenants | None) -> WhatIf:
+    """``tenants``: what is known of pods already."""
     from unmoor.engine.bulk.whatif import WhatIf  # noqa: PLC0415 - numpy takes a tenth of a second
 
     if before is None:
-        return WhatIf(scene, is_moved, tenants=None if other is None else other.tenants)
+        return WhatIf(scene, is_moved, tenants=tenants)
     before.follow(scene)
     return before
 

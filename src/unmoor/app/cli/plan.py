@@ -16,7 +16,7 @@ import msgspec
 from unmoor.app.cli.command import DURATION, Command, F
 from unmoor.app.cli.source import Source, read_survey, source_options, status_line
 from unmoor.app.survey import Survey, pool_edits
-from unmoor.app.survey.assembly import consolidation_hint, controller_note, without_gc
+from unmoor.app.survey.assembly import consolidation_hint, controller_note, with_rare_gc, without_gc
 from unmoor.lifecycle.planning import document, report, what_if
 from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.projection import Projection
@@ -120,7 +120,8 @@ def plan(source: Source, output: str, *, verbose: bool, **given: Any) -> None:
     with without_gc():
         survey = read_survey(source)
         gc.freeze()  # what was read stays until the end: no collection need go through it
-    found = _planned(survey, _Asked(**given))
+    with with_rare_gc():
+        found = _planned(survey, _Asked(**given))
     if output == "json":
         click.echo(msgspec.json.encode(with_digest(found)))
     elif output == "html":

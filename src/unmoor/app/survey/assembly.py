@@ -37,6 +37,9 @@ UNDATED = datetime(2000, 1, 1, tzinfo=UTC)
 MONOTONIC_S = 1e6
 """Far from zero, so that nothing looks as if the process had just started."""
 
+RARE_GC = (500_000, 2, 1)
+"""Thresholds of the collector's three generations."""
+
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
     """As the options of ``unmoor run``. ``keeps_raw``: keep each object's JSON, for ``export``."""
@@ -68,6 +71,17 @@ def without_gc() -> Iterator[None]:
     finally:
         if was_enabled:
             gc.enable()
+
+
+@contextmanager
+def with_rare_gc() -> Iterator[None]:
+    """Collect cycles seldom: planning builds large indexes, of which few become garbage."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(*RARE_GC)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def from_files(paths: Sequence[str | Path], options: Options = Options()) -> Survey:

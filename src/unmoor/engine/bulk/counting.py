@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, 
 import msgspec
 import numpy as np
 
-from unmoor.engine.bulk.crowd import Ask, Person
+from unmoor.engine.bulk.crowd import Ask
 from unmoor.engine.bulk.fleet import Fleet, Machine
 from unmoor.engine.bulk.ground import Ground, taints_tolerated
 from unmoor.engine.bulk.hints import Hint, Index, People, held_mark, hint_of, marks_of
@@ -20,6 +20,7 @@ from unmoor.engine.bulk.presence import Presence
 from unmoor.engine.bulk.shapes import Flags, Shapes
 from unmoor.engine.bulk.tallies import NOTHING, Book, Counts, Share, Tally, Weight
 from unmoor.engine.company import counts_in
+from unmoor.engine.persons import Person
 from unmoor.engine.selection import Term, content_of
 from unmoor.engine.wish import Spread, Wish
 from unmoor.model import names, taint

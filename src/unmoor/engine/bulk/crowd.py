@@ -1,8 +1,7 @@
 """Pods as classes: who is equal in everything that decides where a pod may go, and who is counted.
 
 A class has all that its pods want at one level of giving up. Classes that differ in size only, that
-is in what their containers ask for and hold, play the same role. A person is what others see of a
-pod: its namespace, its labels, whom it keeps away, whether it is on its way out.
+is in what their containers ask for and hold, play the same role.
 
 As with API objects (``model.base``), ``gc=False`` keeps them out of the cyclic collector, which
 would go through all of them again and again.
@@ -21,10 +20,12 @@ import msgspec
 from unmoor.engine import judge
 from unmoor.engine.bulk.numbering import Numbering
 from unmoor.engine.bulk.shapes import Amounts, amounts
+from unmoor.engine.persons import Person
 from unmoor.engine.requests import Requests
-from unmoor.engine.scene import Scene, Started, Template
-from unmoor.engine.selection import Term, content_of
-from unmoor.engine.wish import OF_SIZE, Wish, outline_of, required_apart, with_size
+from unmoor.engine.scene import Place, Scene, Started, Template
+from unmoor.engine.selection import content_of
+from unmoor.engine.sites import Tenants
+from unmoor.engine.wish import OF_SIZE, Wish, outline_of, with_size
 from unmoor.model import resources
 from unmoor.model.pod import Pod, PodSpec
 from unmoor.model.quantity import QuantityError
@@ -42,16 +43,6 @@ _PARTS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(
         if name not in _OF_NO_ACCOUNT and name not in OF_SIZE
     )
 )
-
-
-class Person(msgspec.Struct, frozen=True, gc=False):
-    """What others see of a pod; ``sample`` is one of those who look like this."""
-
-    number: int
-    sample: Pod
-    holds: tuple[Term, ...]
-    held: tuple[Hashable, ...] = ()
-    """The content of each term that it holds."""
 
 
 class Role(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -84,23 +75,22 @@ class Crowd:
     """All classes and persons of one simulation."""
 
     def __init__(
-        self, view: View, columns: Sequence[str], known: Requests, *, has_soft_taints: bool
+        self, view: View, columns: Sequence[str], known: Tenants, *, has_soft_taints: bool
     ) -> None:
         """``columns``: the resources that matter, in the order of the amounts.
 
-        ``known``: what pods were found to ask.
+        ``known``: what was found out about pods.
         """
-        self._requests = known
+        self._requests = known.requests
+        self.persons = known.persons_in(view)
         self._view = view
         self._columns = columns
         self._has_soft_taints = has_soft_taints
         self._classes: Numbering[Hashable] = Numbering()
         self._parts: Numbering[Hashable] = Numbering()
         self._part_of: list[int] = []
-        self._persons: dict[Hashable, Person] = {}
         self._seen: dict[Hashable, int] = {}
         self._numbers: dict[int, int] = {}
-        self._faces: dict[Hashable, Person] = {}
         self._asks: dict[tuple[int, int], Ask] = {}
         self._roles: dict[tuple[int, int], Role] = {}
         self._kinds: Numbering[Hashable] = Numbering()
@@ -172,26 +162,11 @@ class Crowd:
 
     def person(self, pod: Pod) -> Person:
         """Return what others see of a pod."""
-        meta, affinity = pod.metadata, pod.spec.affinity
-        face = (meta.namespace, id(meta.labels), id(affinity), meta.deletion_timestamp is None)
-        found = self._faces.get(face)
-        if found is None:
-            apart = affinity.pod_anti_affinity if affinity is not None else None
-            holds = apart.required if apart is not None else ()
-            content = (
-                pod.namespace,
-                content_of(pod.metadata.labels),
-                content_of(holds) if holds else b"",
-                pod.is_deleting,
-            )
-            found = self._persons.get(content)
-            if found is None:
-                number = len(self._persons)
-                terms = required_apart(pod, self._view) if holds else ()
-                found = Person(number, pod, terms, tuple(term.content for term in terms))
-                self._persons[content] = found
-            self._faces[face] = found
-        return found
+        return self.persons.of(pod, self._view)
+
+    def numbers_on(self, place: Place) -> list[int]:
+        """Return the person's number for each pod of a place."""
+        return self.persons.on(place, self._view)
 
 
 def _itself(pod: Pod) -> tuple[str, str, bool] | None:

@@ -46,14 +46,19 @@ Potential = tuple[tuple[str, tuple[int, ...]], ...]
 
 
 def solve(
-    scene: Scene, pods: Iterable[Pod], *, is_improved: bool = False, market: Market | None = None
+    scene: Scene,
+    pods: Iterable[Pod],
+    *,
+    is_improved: bool = False,
+    market: Market | None = None,
+    tenants: Tenants | None = None,
 ) -> Plan:
     """Place ``pods`` as the oracle does. Never raises for what a pod says.
 
     ``is_improved``: let the machines become cheaper where that is in nobody's way (``improve``).
     """
     asked = list(pods)
-    greedy = Greedy(scene, asked, market)
+    greedy = Greedy(scene, asked, market, tenants)
     greedy.begin(asked)
     greedy.run()
     prices = Prices(greedy.types)
@@ -73,12 +78,12 @@ class Greedy:
         tenants: Tenants | None = None,
     ) -> None:
         """Turn the scene into rows. ``pods``: whom it may be asked about, those on nodes aside."""
-        self.scene, self.tenants = scene, tenants or Tenants()
-        standing = [Standing(place, scene.view, self.tenants) for place in scene.places]
-        asked = self.tenants.requests
-        self.columns = columns_of(scene, pods, asked)
+        self.scene = scene
+        known = self.tenants = tenants or Tenants()
+        standing = [Standing(place, scene.view, known) for place in scene.places]
+        self.columns = columns_of(scene, pods, known.requests)
         self.has_soft_taints = scene.has_soft_taints
-        self.crowd = Crowd(scene.view, self.columns, asked, has_soft_taints=self.has_soft_taints)
+        self.crowd = Crowd(scene.view, self.columns, known, has_soft_taints=self.has_soft_taints)
         self.ground = Ground(standing, self.columns, self.crowd)
         bases: list[Template | Started] = [*scene.templates, *scene.started]
         self.types = (market or Market()).types(bases, self.columns)
@@ -198,8 +203,7 @@ class Greedy:
         """As ``company.watched_by``, each role being asked once."""
         found: dict[Hashable, Term] = {}
         for ask in asks:
-            terms = self._spread_among.get(ask.role)
-            if terms is None:
+            if (terms := self._spread_among.get(ask.role)) is None:
                 terms = tuple((one.content, one) for one in watched_by((ask.wish,)))
                 self._spread_among[ask.role] = terms
             for content, term in terms:
@@ -361,10 +365,6 @@ class Greedy:
         machine.host = self.counting.domains(names.HOSTNAME).of(name)
         return machine
 
-    def _is_limited(self, base: Template | Started) -> bool:
-        """What the first pod has left of the types is counted against the limits."""
-        return bool(self.remaining.get(base.provisioner))
-
     def _capacity_of(self, resource: str) -> Amounts:
         found = self._capacity.get(resource)
         if found is None:
@@ -384,7 +384,8 @@ class Greedy:
         is_reshaped = became[0] is not machine.shape
         self._labelled += is_reshaped and became[0].has_more_labels(machine.shape)
         machine.shape, machine.flags = became
-        if not machine.pods and self._is_limited(machine.base):
+        # What the first pod has left of the types is counted against the limits.
+        if not machine.pods and self.remaining.get(machine.base.provisioner):
             machine.may_be = machine.flags
         machine.row = machine.row + ask.row
         machine.asks.append(ask)

@@ -12,11 +12,12 @@ from typing import TypeAlias
 import numpy as np
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.crowd import Ask, Crowd, Person
+from unmoor.engine.bulk.crowd import Ask, Crowd
 from unmoor.engine.bulk.numbering import Domains, Numbering
 from unmoor.engine.bulk.shapes import Amounts, Flags, amounts
 from unmoor.engine.bulk.tallies import Counts
 from unmoor.engine.held import collisions
+from unmoor.engine.persons import Person
 from unmoor.engine.sites import Standing
 from unmoor.engine.volumes import claims_of
 from unmoor.engine.wish import Wish
@@ -274,14 +275,9 @@ def _numbers(values: Sequence[object]) -> Counts:
 
 def _people(standing: Sequence[Standing], crowd: Crowd) -> dict[int, Listed]:
     """Everybody by number."""
-    known: dict[int, Person] = {}
-    numbers = []
-    for site in standing:
-        for pod in site.place.pods:
-            person = crowd.person(pod)
-            known[person.number] = person
-            numbers.append(person.number)
-    if not known:
+    known = crowd.persons.all
+    numbers = [number for site in standing for number in crowd.numbers_on(site.place)]
+    if not numbers:
         return {}
     count = len(standing)
     rows = np.repeat(np.arange(count), [len(site.place.pods) for site in standing])

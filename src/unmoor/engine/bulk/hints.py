@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from typing import Generic, NamedTuple, TypeVar
 
-from unmoor.engine.bulk.crowd import Person
+from unmoor.engine.persons import Person
 from unmoor.engine.selection import Selection
 from unmoor.model.pod import Pod
 

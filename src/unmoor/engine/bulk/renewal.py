@@ -11,8 +11,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.crowd import Person, columns_of
+from unmoor.engine.bulk.crowd import columns_of
 from unmoor.engine.bulk.greedy import Greedy
+from unmoor.engine.persons import Person
 from unmoor.engine.scene import Place, Scene, differing, looks_alike
 from unmoor.engine.sites import Standing
 from unmoor.model.pod import Pod

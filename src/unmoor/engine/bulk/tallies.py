@@ -13,10 +13,10 @@ from collections.abc import Callable, Hashable, Iterable
 import numpy as np
 import numpy.typing as npt
 
-from unmoor.engine.bulk.crowd import Person
 from unmoor.engine.bulk.numbering import Domains, longer
 from unmoor.engine.bulk.presence import Presence
 from unmoor.engine.bulk.shapes import Flags
+from unmoor.engine.persons import Person
 
 Counts = npt.NDArray[np.int64]
 Weight = Callable[[Person], int]

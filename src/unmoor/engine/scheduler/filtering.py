@@ -17,8 +17,7 @@ from unmoor.engine.company import Company, company_of, counts_for
 from unmoor.engine.held import collisions
 from unmoor.engine.refusal import Refusal
 from unmoor.engine.scheduler.floor import Floor, Site
-from unmoor.engine.wish import Wish
-from unmoor.model.node_selector import FIELD_NAME
+from unmoor.engine.wish import Spread, Wish
 
 T = TypeVar("T")
 Column: TypeAlias = Sequence[Hashable]
@@ -32,7 +31,7 @@ def refusals_of(wish: Wish, floor: Floor) -> list[tuple[Refusal, ...]]:
     """
     sites = list(floor.sites.values())
     company = _company(wish, floor)
-    columns = [*_node_columns(wish, sites), *_topology_columns(company, sites)]
+    columns = [floor.alike(judge.labels_looked_at(wish)), *_topology_columns(company, floor)]
     columns.append([site.is_overcommitted and site.name for site in sites])
     for name, amount in wish.requests.items():
         columns.append([site.free.get(name, 0) < amount for site in sites])
@@ -53,19 +52,13 @@ def per_class(
     return [answers[key] for key in classes]
 
 
-def _node_columns(wish: Wish, sites: Sequence[Site]) -> Iterator[Column]:
-    yield [site.shown for site in sites]
-    for key in sorted(judge.labels_looked_at(wish)):
-        yield [site.name if key == FIELD_NAME else site.labels.get(key) for site in sites]
-
-
-def _topology_columns(company: Company, sites: Sequence[Site]) -> Iterator[Column]:
+def _topology_columns(company: Company, floor: Floor) -> Iterator[Column]:
     """Of each constraint, the pods in the node's domain; None for a node without the label."""
     counts = [(spread.key, count) for spread, count in company.spreads]
     counts += [(term.key, count) for group in company.near for term, count in group]
     for key, count in (*counts, *company.apart):
         pods = count.certain
-        yield [pods.get(site.labels[key], 0) if key in site.labels else None for site in sites]
+        yield [None if domain is None else pods.get(domain, 0) for domain in floor.values(key)]
 
 
 def _company(wish: Wish, floor: Floor) -> Company:
@@ -80,7 +73,13 @@ def _company(wish: Wish, floor: Floor) -> Company:
     company = company_of(wish, floor.view, [floor.sites[name] for name in sorted(occupied)], {})
     for spread, count in company.spreads:
         keys = {spread.key, *(one.key for one in wish.spreads if one.is_hard)}
-        keyed = [site for site in sites if keys <= site.labels.keys()]
-        eligible = per_class(keyed, _node_columns(wish, keyed), partial(counts_for, wish, spread))
-        count.domains.update(site.labels[spread.key] for site in compress(keyed, eligible))
+        columns: list[Column] = [floor.alike(judge.labels_looked_at(wish))]
+        columns += [[one is None for one in floor.values(key)] for key in sorted(keys)]
+        eligible = per_class(sites, columns, partial(_is_eligible, wish, spread, keys))
+        domains = compress(floor.values(spread.key), eligible)
+        count.domains.update(one for one in domains if one is not None)
     return company
+
+
+def _is_eligible(wish: Wish, spread: Spread, keys: set[str], site: Site) -> bool:
+    return keys <= site.labels.keys() and counts_for(wish, spread, site)

@@ -10,7 +10,7 @@ Must not: judge, or remember what the cluster does not say; dropping it costs ti
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from typing import TypeAlias
 
 from unmoor.engine import judge
@@ -24,6 +24,7 @@ from unmoor.engine.wish import Wish, required_apart
 from unmoor.model import resources
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.node import Node
+from unmoor.model.node_selector import FIELD_NAME
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
@@ -42,14 +43,14 @@ class Usage(Tenants):
     def __init__(self) -> None:
         """Know no pod."""
         super().__init__()
-        self.scored: dict[int, Resources] = {}
+        self._scored: dict[int, Resources] = {}
 
     def counted(self, pod: Pod) -> Resources:
         """Return what a bound pod counts for in the free share of its node."""
-        key = id(self.of(pod).pod)  # ``of`` keeps the pod, so its id is not reused.
-        if key not in self.scored:
-            self.scored[key] = _counted(pod)
-        return self.scored[key]
+        key = id(self.of(pod).used)  # It is kept, and shared only by pods with the same containers.
+        if key not in self._scored:
+            self._scored[key] = _counted(pod)
+        return self._scored[key]
 
 
 class Site(Standing):
@@ -79,13 +80,11 @@ class TermIndex:
         """Start empty."""
         self._terms: dict[Hashable, tuple[Term, Counter[str]]] = {}
 
-    def add(self, term: Term, node: str, weight: int) -> None:
-        """Add to the term's weight on a node; the opposite weight takes it back."""
+    def add(self, term: Term, pods: Mapping[str, int], weight: int) -> None:
+        """Add the weight for so many pods, by node name; the opposite takes it back."""
         content = term.content
         _, nodes = self._terms.setdefault(content, (term, Counter()))
-        nodes[node] += weight
-        if not nodes[node]:
-            del nodes[node]
+        _add(nodes, pods, weight)
         if not nodes:
             del self._terms[content]
 
@@ -112,15 +111,21 @@ class Floor:
         self._labels: list[tuple[_Class, dict[str, str]]] = []
         self._selected: dict[object, tuple[int, list[_Class]]] = {}
         self._classes_most = CLASSES_MOST
+        self._values: dict[str, list[str | None]] = {}
+        self._alike: dict[frozenset[str], list[Site]] = {}
 
     @classmethod
     def of(cls, view: View, places: Iterable[Place], usage: Usage) -> Floor:
         """Return a floor of these places, in this order, instead of the view's nodes."""
-        floor = cls(view)
+        floor, persons = cls(view), usage.persons_in(view)
+        replicas: dict[Hashable, tuple[Pod, dict[str, int]]] = {}
         for place in places:
             floor.sites[place.name] = Site(place, view, usage)
-            for pod in place.pods:
-                floor._count(pod, place.name, 1)
+            for pod, person in zip(place.pods, persons.on(place, view), strict=True):
+                _, nodes = replicas.setdefault((person, id(pod.spec.affinity)), (pod, {}))
+                nodes[place.name] = nodes.get(place.name, 0) + 1
+        for pod, nodes in replicas.values():
+            floor._count(pod, nodes)
         return floor
 
     def forget(self, node: str) -> None:
@@ -146,8 +151,9 @@ class Floor:
             self._begin()
         if not self._stale:
             return
+        self._values, self._alike = {}, {}
         stale, self._stale = self._stale, set()
-        if len(self._usage.scored) > 2 * len(self.view.all(PODS)):
+        if self._usage.count > 2 * len(self.view.all(PODS)):
             self._usage = Usage()
         is_in_order = stale <= self.sites.keys()
         for name in sorted(stale):
@@ -168,27 +174,45 @@ class Floor:
             site = self.sites[name] = Site(self._place(node), self.view, self._usage)
             for pod in site.pods:
                 if gone.pop(id(pod), None) is None:
-                    self._count(pod, name, 1)
+                    self._count(pod, {name: 1})
         for pod in gone.values():
-            self._count(pod, name, -1)
+            self._count(pod, {name: -1})
 
     def _begin(self) -> None:
         self._classes_most = max(CLASSES_MOST, 2 * sum(map(bool, self._where.values())))
         self.sites, self._where, self._labels, self._selected = {}, {}, [], {}
         self.guards, self.pulls = TermIndex(), TermIndex()
+        self._values, self._alike = {}, {}
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
     def take(self, name: str, wish: Wish) -> None:
         """Count a pod on a node of which the view does not know yet."""
         self.sites[name].take(wish)
-        self._count(wish.pod, name, 1)
+        self._count(wish.pod, {name: 1})
 
     def terminate(self, pod: Pod) -> None:
         """Count a pod as terminating, if it is on the node that it names. It keeps its room."""
         site = self.sites.get(pod.node_name)
         if site is not None and any(one is pod for one in site.pods):
-            self._count(pod, site.name, -1)
-            self._count(pod, site.name, 1, is_leaving=True)
+            self._count(pod, {site.name: -1})
+            self._count(pod, {site.name: 1}, is_leaving=True)
+
+    def values(self, key: str) -> list[str | None]:
+        """Return each node's value of a label, None where it has none."""
+        if key not in self._values:
+            self._values[key] = [site.labels.get(key) for site in self.sites.values()]
+        return self._values[key]
+
+    def alike(self, keys: Iterable[str]) -> list[Site]:
+        """Return for each node the first that equals it in these labels and ``judge.shown_by``."""
+        labels, sites = frozenset(keys), self.sites.values()
+        if FIELD_NAME in labels:
+            return list(sites)
+        if labels not in self._alike:
+            columns = [[site.shown for site in sites], *map(self.values, sorted(labels))]
+            first: dict[Hashable, Site] = {}
+            self._alike[labels] = list(map(first.setdefault, zip(*columns, strict=True), sites))
+        return self._alike[labels]
 
     def count(self, selection: Selection, *, with_leaving: bool) -> Counter[str]:
         """Return how many of the selected pods are on each node."""
@@ -206,19 +230,18 @@ class Floor:
         self._selected[selection.content] = (len(self._labels), found)
         return found
 
-    def _count(self, pod: Pod, name: str, pods: int, *, is_leaving: bool = False) -> None:
+    def _count(self, pod: Pod, pods: Mapping[str, int], *, is_leaving: bool = False) -> None:
+        """Count so many more pods like this one, or fewer, by node name."""
         one = (pod.namespace, content_of(pod.metadata.labels), is_leaving or pod.is_deleting)
         there = self._where.get(one)
         if there is None:
             there = self._where[one] = Counter()
             self._labels.append((one, pod.metadata.labels))
-        there[name] += pods
-        if not there[name]:
-            del there[name]
+        _add(there, pods, 1)
         for term in required_apart(pod, self.view):
-            self.guards.add(term, name, pods)
+            self.guards.add(term, pods, 1)
         for term, weight in _pulls(pod, self.view):
-            self.pulls.add(term, name, pods * weight)
+            self.pulls.add(term, pods, weight)
 
     def _place(self, node: Node) -> Place:
         pods = self.view.pods_on(node.name)
@@ -235,6 +258,13 @@ class Floor:
             pods=tuple(pod for pod in pods if not pod.is_terminal),
             volume_room=volume_room_of(self.view.get(CSI_NODES, node.name)),
         )
+
+
+def _add(counts: Counter[str], pods: Mapping[str, int], weight: int) -> None:
+    for name, many in pods.items():
+        counts[name] = counts.get(name, 0) + many * weight
+        if not counts[name]:
+            del counts[name]
 
 
 def _pulls(pod: Pod, view: View) -> list[tuple[Term, int]]:

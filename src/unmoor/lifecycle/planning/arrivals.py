@@ -16,11 +16,12 @@ from msgspec.structs import replace
 
 from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene
-from unmoor.engine.scheduler.floor import Floor, Usage
+from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import No, musts_of, place
 from unmoor.engine.sites import OF_OFFERINGS, types_left
 from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.planning import commands
+from unmoor.lifecycle.planning.caches import Caches
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import names, resources
@@ -52,12 +53,12 @@ def due_at(machine: Machine, moment: Moment) -> float | None:
 class Arrivals:
     """Plays the cloud, the scheduler and provisioning on ``world``. ``seen``: what came so far."""
 
-    def __init__(self, world: Projection) -> None:
+    def __init__(self, world: Projection, caches: Caches) -> None:
         """Change nothing yet."""
         self.seen: list[Arrival] = []
         self._world = world
-        self._memory = provisioning.Memory()
-        self._usage = Usage()
+        self._memory = caches.provisioning
+        self._usage = caches.usage
         self._types = tuple(stock.by_name(world).values())
         self._orders = Counter[Key]()
         self._due = {
@@ -149,9 +150,7 @@ class Arrivals:
     def _bind(self, pending: Sequence[Pod], scene: Scene) -> list[Binding]:
         """As kube-scheduler would: by priority, and again while one pod lets another in."""
         nodes = (
-            replace(one, is_going=one.is_going or not one.is_up)
-            for one in scene.places
-            if one.is_node
+            one if one.is_up else replace(one, is_going=True) for one in scene.places if one.is_node
         )
         ordered = sorted(nodes, key=lambda one: one.name in self._world.launched)
         floor = Floor.of(scene.view, ordered, self._usage)

@@ -89,7 +89,7 @@ def ranked(
                 scope = replace(scope, nodes=frozenset(freed[cause]))
             lapsed = _setting(RESPECT, 0.0)
             more = Sequence(
-                _lifted(world, [lapsed, *lifts[cause]]), scope, ended.simulator, is_scored=False
+                _lifted(world, [lapsed, *lifts[cause]]), scope, ended.caches, is_scored=False
             )
             savings = [one.saving_per_hour for one in more]
             looks -= len(savings) + 1

@@ -35,10 +35,10 @@ from unmoor.policy.simulation import Simulation
 class Destinations:
     """Predicts for the commands of one sequence, in their order."""
 
-    def __init__(self, world: Projection, *, is_on: bool = True) -> None:
+    def __init__(self, world: Projection, usage: Usage, *, is_on: bool = True) -> None:
         """``world`` is only read. Unless it ``is_on``, every command stays as it is."""
         self._world, self._is_on = world, is_on
-        self._usage = Usage()
+        self._usage = usage
         self._tainted = {node.name for node in steering.marked(world)}
         self.stranded: frozenset[Key] = frozenset()
         """The pods of the last command that found no node by the scores."""

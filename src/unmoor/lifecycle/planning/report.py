@@ -110,7 +110,6 @@ def _nodes(
             message = "it is a candidate, but the plan ends before its turn"
             stay = replace(stay, reason=str(Reason.NEXT_COMMAND), message=message)
         stays.setdefault(one.subject.name, []).append(stay)
-    tenants = Tenants()
     arrivals = sequence.arrivals.seen
     arrives = {new.name: one.before_command for one in arrivals for new in one.launched}
     guests: dict[str, list[Pod]] = {}
@@ -120,7 +119,7 @@ def _nodes(
     for node in (*first.sorted(NODES), *sequence.world.launched.values()):
         there = (*first.pods_on(node.name), *guests.get(node.name, ()))
         yield replace(
-            _node(first, node, there, tenants),
+            _node(first, node, there, sequence.caches.usage),
             arrives_before=arrives.get(node.name),
             added_by=added.get(node.name),
             removed_by=removed.get(node.name),

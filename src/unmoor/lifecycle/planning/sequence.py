@@ -15,6 +15,7 @@ from unmoor.engine.plan import Plan
 from unmoor.lifecycle import doubtful
 from unmoor.lifecycle.planning import commands, document
 from unmoor.lifecycle.planning.arrivals import Arrivals
+from unmoor.lifecycle.planning.caches import Caches
 from unmoor.lifecycle.planning.destinations import Destinations
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model.base import Key
@@ -26,7 +27,6 @@ from unmoor.model.wording import counted
 from unmoor.policy import brakes, candidates, methods, worth
 from unmoor.policy.command import Command
 from unmoor.policy.look import Look
-from unmoor.policy.simulation import Simulator
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 NODE_STEPS = 50_000
@@ -66,11 +66,11 @@ class Sequence:
         self,
         world: Projection,
         scope: Scope,
-        simulator: Simulator | None = None,
+        caches: Caches | None = None,
         *,
         is_scored: bool = True,
     ) -> None:
-        """Plan nothing yet. ``simulator``: that of a sequence on a similar world, to save time.
+        """Plan nothing yet. ``caches``: those of a sequence on a similar world, to save time.
 
         ``is_scored``: moved pods land by the scheduler's scores; otherwise they are packed.
         """
@@ -79,9 +79,9 @@ class Sequence:
         self.is_complete = False
         self.verdicts: tuple[Verdict, ...] = ()
         """What the methods say of the nodes that are left."""
-        self.simulator = simulator or Simulator()
-        self._destinations = Destinations(world, is_on=is_scored)
-        self.arrivals = Arrivals(world)
+        self.caches = caches or Caches()
+        self._destinations = Destinations(world, self.caches.usage, is_on=is_scored)
+        self.arrivals = Arrivals(world, self.caches)
         self._guests: dict[Key, str] = {}
 
     def __iter__(self) -> Iterator[document.Command]:
@@ -103,8 +103,8 @@ class Sequence:
 
     def _look(self) -> Look:
         view, moment = self.world.freeze(), self.world.moment
-        self.simulator.rests.clear()
-        look = Look(view, moment, self.simulator, doubtful.doubts(view, {}, moment))
+        self.caches.simulator.rests.clear()
+        look = Look(view, moment, self.caches.simulator, doubtful.doubts(view, {}, moment))
         look.roster.narrow(self.scope.has)
         return look
 
