@@ -1,14 +1,15 @@
 """The first standing node that takes a class: a few likely ones are looked at first, then all.
 
-Which nodes have room for a class before anybody is placed is worked out once, for the first few.
-While pods are placed room only goes, so nobody else can come to stand before them.
+The first few nodes with room are remembered for each size of pod: those before anybody is placed,
+and within a simulation those found last. While pods are placed room only goes, so no other node can
+come to stand before them.
 
 Must not: choose between nodes other than by their order.
 """
 
 from __future__ import annotations
 
-import msgspec
+from typing import TypeAlias
 
 from unmoor.engine.bulk.counting import Counting
 from unmoor.engine.bulk.crowd import Ask
@@ -16,21 +17,13 @@ from unmoor.engine.bulk.ground import Ground
 from unmoor.engine.bulk.layout import Layout
 from unmoor.engine.bulk.tallies import Counts
 
-HEAD = 96
-"""So many rows of each class are remembered."""
-LIKELY = 3
-"""So many of them are looked at one by one, which is cheaper where the pod is taken at once."""
+HEAD = 6
+"""So many rows are remembered, and looked at one by one before all are looked at together."""
 FEW = 32
 """So many rows with room are asked first whether others let the pod in: mostly one of them does."""
 NONE = -1
-
-
-class Head(msgspec.Struct, frozen=True, gc=False):
-    """The first rows of a class, whether these are all, and the first of them once more."""
-
-    rows: Counts
-    are_all: bool
-    likely: tuple[int, ...]
+_Size: TypeAlias = tuple[int, tuple[tuple[int, int], ...]]
+"""``Ask.kind`` and ``Ask.asked``: classes that agree in these have room in the same rows."""
 
 
 class Finder:
@@ -40,24 +33,31 @@ class Finder:
         """Remember nothing yet."""
         self._ground = ground
         self._counting = counting
-        self._heads: dict[int, Head] = {}
+        self._heads: dict[_Size, list[int]] = {}
+        self._latest: dict[_Size, list[int]] = {}
 
     def forget(self) -> None:
         """Remember nothing: nodes have other pods than before."""
         self._heads.clear()
 
+    def undo(self) -> None:
+        """Be as before the simulation."""
+        self._latest.clear()
+
     def first(self, ask: Ask, layout: Layout) -> int:
         """Return the first row that takes the pod, NONE where no row does."""
-        head = self.head(ask)
-        for at in head.likely:
+        size = (ask.kind, ask.asked)
+        head = self._latest.get(size)
+        if head is None:
+            head = self.head(ask)
+        for at in head:
             if self._lets(at, ask, layout):
                 return at
-        found = self._among(self._ground.with_room(head.rows[LIKELY:], ask), ask, layout)
-        if found == NONE and not head.are_all:
-            # No other row before the last of these had room, and none has got any.
-            beyond = self._ground.candidates(ask, int(head.rows[-1]) + 1)
-            found = self._among(beyond, ask, layout)
-        return found
+        if len(head) < HEAD:
+            return NONE
+        rows = self._ground.candidates(ask, head[0])
+        self._latest[size] = rows[:HEAD].tolist()
+        return self._among(rows, ask, layout)
 
     def every(self, ask: Ask, layout: Layout) -> Counts:
         """Return all rows that may take the pod, but for what it holds (``holds``)."""
@@ -70,14 +70,12 @@ class Finder:
         """Return whether nothing that the pod holds is in the way there."""
         return self._ground.is_free(at, ask) and self._ground.has_volume_room(at, ask)
 
-    def head(self, ask: Ask) -> Head:
+    def head(self, ask: Ask) -> list[int]:
         """Return the first rows with room before anybody is placed."""
-        found = self._heads.get(ask.number)
-        if found is None:
-            rows = self._ground.had_room(ask).nonzero()[0]
-            likely = tuple(rows[:LIKELY].tolist())
-            found = self._heads[ask.number] = Head(rows[:HEAD].copy(), len(rows) <= HEAD, likely)
-        return found
+        size = (ask.kind, ask.asked)
+        if size not in self._heads:
+            self._heads[size] = self._ground.had_room(ask).nonzero()[0][:HEAD].tolist()
+        return self._heads[size]
 
     def takes(self, at: int, ask: Ask, layout: Layout) -> bool:
         """Return whether this row takes the pod."""

@@ -127,6 +127,7 @@ class Greedy:
     def undo(self) -> None:
         """Be as before the simulation began: nobody is placed."""
         self.counting.undo()
+        self.finder.undo()
         self.fleet.undo()
         self.ground.undo()
 
@@ -190,8 +191,7 @@ class Greedy:
         order_of = self.spreading.order_of if self.spreading else oracle.order_of
         for pod in pods:
             ask = self.crowd.ask(pod, 0)
-            own = self._own.get(ask.number)
-            if own is None:
+            if (own := self._own.get(ask.number)) is None:
                 own = self._own[ask.number] = judge.own_refusals(ask.wish)
             if own:
                 self.refused[pod.key] = own

@@ -173,13 +173,6 @@ class Ground:
                 return False
         return True
 
-    def with_room(self, rows: Counts, ask: Ask) -> Counts:
-        """Return those of these rows that are open and have room now."""
-        found: Flags = self.is_open[rows]
-        for column, amount in ask.asked:
-            found &= self.free[:, column][rows] >= amount
-        return rows[found]
-
     def is_free(self, at: int, ask: Ask) -> bool:
         """True when nobody on the node holds what the pod would hold."""
         return not ask.wish.held or not collisions(ask.wish.held, self.site(at).held)
