@@ -5,6 +5,7 @@ Must not: write to a cluster, or decide anything (``lifecycle.explaining``).
 
 from __future__ import annotations
 
+import gc
 import importlib
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
@@ -78,6 +79,7 @@ def explain(target: tuple[str, ...], source: Source, overrides: Overrides, outpu
         subject = _find(view, kind, typed, parts, survey.warnings())
         found = translated(view, module.explain(view, moment, subject, *more))
         report_text.show(survey, output, found, report_text.of_explanation(found, moment.wall))
+        gc.freeze()  # or the next collection would go through all of it, just before the exit
 
 
 def _find(view: View, kind: str, typed: str, parts: list[str], warnings: list[str]) -> object:
