@@ -12,6 +12,7 @@ from tests import builders
 from tests.engine.scenes import TYPES, ZONES, as_object, place, pod, required, scene, template, term
 from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Place, Scene, Started
+from unmoor.engine.sites import Tenants
 from unmoor.engine.solving import Solver, solve
 from unmoor.model import names
 from unmoor.model.cluster import Namespace
@@ -151,3 +152,12 @@ def test_after_a_failure_nothing_is_kept() -> None:
         desk.solver.solve(broken, desk.pods)
 
     assert desk.asked() is not plan
+
+
+def test_a_remembered_pod_keeps_away_the_namespaces_that_it_selects_now() -> None:
+    solver, guarded = Solver(Tenants()), place("guarded", ZONES[0], APART)
+    coming = pod("coming", labels={"team": "blue"}, namespace="shop")
+
+    scenes = (scene(guarded, objects=[namespace(team)]) for team in ("red", "blue", "red"))
+
+    assert [len(solver.solve(one, [coming]).refused) for one in scenes] == [0, 1, 0]
