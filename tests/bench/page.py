@@ -173,7 +173,7 @@ WHY = {
         "leave a pod without room; this machine was not traced"
     ),
     ("planning", "explain a node whose pods are placed"): (
-        "the engine first indexes every pod of the cluster, twice where some are pending"
+        "the engine first indexes every pod of the cluster, and places the pending ones"
     ),
     ("planning", "all of `unmoor plan` at 300 nodes"): (
         "each command takes a search for several nodes, each blocker a plan of its own, and the "

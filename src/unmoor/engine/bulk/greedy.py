@@ -366,8 +366,7 @@ class Greedy:
         return machine
 
     def _capacity_of(self, resource: str) -> Amounts:
-        found = self._capacity.get(resource)
-        if found is None:
+        if (found := self._capacity.get(resource)) is None:
             listed = [one.capacity.get(resource, 0) for one in self.types.all]
             found = self._capacity[resource] = np.array(listed, dtype=np.int64)
         return found
