@@ -43,14 +43,14 @@ BUGS = {
         "if found.state.is_powered_off else",
         "if found.state.is_powered_off and found.state.is_going else",
         "stateful-pods-leave-dead-nodes",
-        5,
+        8,
     ),
     "every taint is ours": Bug(
         "lifecycle/shutdown/out_of_service.py",
         "(ours := taint_record.ours(node))",
         "(ours := next(iter(taint_record.taints_of(node)), None))",
         "a-taint-of-a-person-stays",
-        2,
+        4,
     ),
     "our taint stays": Bug(
         "lifecycle/shutdown/out_of_service.py",
