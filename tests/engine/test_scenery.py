@@ -166,6 +166,16 @@ def test_initialized_places_come_first_then_by_name() -> None:
     assert called(*objects) == ["b", "c", "a", "m-d"]
 
 
+def test_replacements_come_last_and_by_age_whatever_their_names() -> None:
+    marked = {names.REPLACEMENT: names.TRUE}
+    machines = (
+        machine(f"m-{name}", node_name=name, annotations=marked, created_at=builders.at(-age_s))
+        for name, age_s in (("a", 60), ("b", 120))
+    )
+
+    assert called(*machines, node("a"), node("b"), node("c")) == ["c", "b", "a"]
+
+
 def test_a_node_may_be_cordoned_or_not_ready() -> None:
     place = the_place(node("a", is_cordoned=True, is_ready=False))
 

@@ -29,3 +29,11 @@ def test_a_controller_that_has_just_started_finds_drift_before_it_consolidates(
     found = trial.compare(Scope(steps=1))
     assert found.run == found.planned
     assert found.run[0].method == "drift"
+
+
+def test_the_sequence_does_not_depend_on_the_name_of_a_replacement(tmp_path: Path) -> None:
+    """The first command's replacement later ties with another candidate."""
+    survey = surveyed(tmp_path, *random_dump(19, has_pending=True))
+    found = Trial(survey, is_bound=True).compare()
+    assert found.run[0].replacements
+    assert found.is_equal

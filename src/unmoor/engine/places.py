@@ -102,6 +102,7 @@ def _without_pods(sources: Sources) -> Place:
         allocatable={} if sources.has_unreadable_pods else place.allocatable,
         # What goes counts against no limit (R36).
         capacity={} if sources.is_lingering else capacity_of(node, machine),
+        replacement_since=machine.replacement_since if machine else 0.0,
     )
 
 

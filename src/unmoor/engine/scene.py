@@ -113,6 +113,8 @@ class Place(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_node: bool = True
     provisioner: str = ""
     capacity: Resources = {}
+    replacement_since: float = 0.0
+    """See ``Machine.replacement_since``."""
 
     @property
     def is_up(self) -> bool:
@@ -125,9 +127,9 @@ class Place(msgspec.Struct, frozen=True, gc=False, kw_only=True):
         return not (self.is_cordoned or self.is_going)
 
     @property
-    def order(self) -> tuple[bool, str]:
-        """Initialised ones are tried first, then by name (spec 9.4)."""
-        return (not self.is_initialized, self.name)
+    def order(self) -> tuple[bool, float, str]:
+        """Initialised ones are tried first, then by name (spec 9.4); replacements last, by age."""
+        return (not self.is_initialized, self.replacement_since, self.name)
 
 
 class Template(msgspec.Struct, frozen=True, kw_only=True):

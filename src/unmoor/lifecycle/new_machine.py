@@ -56,6 +56,7 @@ class Purpose(msgspec.Struct, frozen=True):
     def annotations(self) -> dict[str, str]:
         """What the machine bears of it."""
         given = {
+            names.REPLACEMENT: "" if self.reason == CREATED_FOR else names.TRUE,
             names.REPLACEMENT_FOR: self.command,
             names.REPLACED_TYPES: ",".join(self.replaced),
         }

@@ -32,7 +32,7 @@ NODE_NOT_FOUND = "NodeNotFound"
 NODE_LOST = "NodeLost"
 MULTIPLE_NODES = "MultipleNodesFound"
 MACHINE_ONLY_ANNOTATIONS = frozenset(
-    (names.LAUNCH_ATTEMPT, names.LINKED, names.REPLACEMENT_FOR, names.MADE_FROM)
+    (names.LAUNCH_ATTEMPT, names.LINKED, names.REPLACEMENT, names.REPLACEMENT_FOR, names.MADE_FROM)
 )
 """About the launch, what was asked for, or the command that asked for it; not about the node."""
 

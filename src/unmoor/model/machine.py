@@ -153,6 +153,16 @@ class Machine(Object):
         return self.metadata.annotations.get(names.REPLACEMENT_FOR, "")
 
     @property
+    def replacement_since(self) -> float:
+        """When it was created (Unix time) if it came as a replacement, otherwise 0.
+
+        Ties are broken by this before the name, which a plan cannot know of a replacement.
+        """
+        created = self.metadata.creation_timestamp
+        is_replacement = names.REPLACEMENT in self.metadata.annotations
+        return created.timestamp() if created and is_replacement else 0.0
+
+    @property
     def replaced_types(self) -> tuple[str, ...]:
         """The types of the nodes that it replaced, when consolidation made it for that."""
         written = self.metadata.annotations.get(names.REPLACED_TYPES, "").split(",")

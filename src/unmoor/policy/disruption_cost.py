@@ -52,9 +52,11 @@ def cost(candidate: Candidate, moment: Moment) -> float:
 
 
 def ordered(candidates: Iterable[Candidate], order: str, moment: Moment) -> list[Candidate]:
-    """Return them, the least disruptive first, ties by name. ``order``: a value of the setting."""
+    """Return them, the least disruptive first. ``order``: a value of the setting."""
     key = ORDERS[order]
-    return sorted(candidates, key=lambda one: (key(one, moment), one.node.name))
+    return sorted(
+        candidates, key=lambda one: (key(one, moment), one.machine.replacement_since, one.node.name)
+    )
 
 
 def _by_pods(candidate: Candidate, moment: Moment) -> Key:

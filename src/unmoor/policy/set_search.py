@@ -83,7 +83,9 @@ def _ordered(
         price = price_of([one], simulation) or 0.0
         return price * (1.0 - FILL_WEIGHT * simulation.fill_of(one.node.name)) / max(scarce, 1e-9)
 
-    return sorted(candidates, key=lambda one: (-worth(one), one.node.name))
+    return sorted(
+        candidates, key=lambda one: (-worth(one), one.machine.replacement_since, one.node.name)
+    )
 
 
 class _Search:

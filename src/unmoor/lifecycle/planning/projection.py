@@ -117,7 +117,7 @@ class Projection(View):
         """Do what a command says. Return its replacements' nodes, by their names in its plan."""
         written = msgspec.convert(commitment.commit(self, command, self.moment).body, Disruption)
         written = with_meta(written, uid=written.name, creation_timestamp=self.moment.wall)
-        purpose = new_machine.Purpose(replaced=replaced_types(self, written))
+        purpose = new_machine.Purpose(command.method, replaced=replaced_types(self, written))
         come = {one.name: self._launch(one, purpose) for one in command.replacements}
         for one in command.nodes:
             for pod in self.pods_on(one.name):
