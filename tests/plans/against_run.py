@@ -20,11 +20,12 @@ from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model import kinds
-from unmoor.model.base import Key, key_of
+from unmoor.model.base import key_of
 from unmoor.model.disruption import Disruption
 from unmoor.model.instance import price_at
 from unmoor.model.moment import rfc3339
 from unmoor.model.node import Node
+from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
 from unmoor.sim import virtual
@@ -37,6 +38,8 @@ PATIENCE_S = 60
 POLL_S = 5
 TOLERANCE = 0.05
 WAIT_S = 120
+Slot = tuple[int, str]
+"""A planned move: the number of its command, and its pod."""
 
 
 class Act(NamedTuple):
@@ -169,17 +172,19 @@ class Trial:
                 others.remove(node)
         return found
 
-    def target(self, pod: Key) -> str | None:
-        """Where the plan puts this pod by the command that is running."""
-        origin = self.world.successors.origin
-        for command in self.plan[len(self.commands) - 1 : len(self.commands)]:
-            for move in command.moves:
-                if origin.get(key_of(move.pod)) == origin.get(pod, pod):
-                    return self.replacement_nodes().get(move.to, move.to)
-        for binding in (each for one in self.arrivals for each in one.bound):
-            if key_of(binding.pod) == pod:
-                return self.replacement_nodes().get(binding.to, binding.to)
-        return None
+    def targets(self, pod: Pod) -> dict[Slot, str]:
+        """Where the running command's plan puts this pod, and then its ReplicaSet's other pods."""
+        origin, number = self.world.successors.origin, len(self.commands)
+        moves = [move for one in self.plan[number - 1 : number] for move in one.moves]
+        bound = (each for one in self.arrivals for each in one.bound)
+        own = [one for one in moves if origin.get(key_of(one.pod)) == origin.get(pod.key, pod.key)]
+        found = [(one.pod, one.to) for one in own]
+        found += [(one.pod, one.to) for one in bound if key_of(one.pod) == pod.key and not own]
+        if self._dumped and not self._dumped.get(kinds.PODS, pod.name, pod.namespace):
+            pods = self._dumped.all(kinds.PODS)
+            found += [(one.pod, one.to) for one in moves if _are_alike(pod, pods[key_of(one.pod)])]
+        real = self.replacement_nodes()
+        return {(number, name): real.get(to, to) for name, to in found}
 
     def _price(self, view: View) -> float:
         types = {one.name: one for one in self.survey.types}
@@ -187,26 +192,41 @@ class Trial:
         return round(sum(prices), 6)
 
 
+def _are_alike(pod: Pod, other: Pod) -> bool:
+    owner = pod.metadata.controller
+    return owner is not None and owner.kind == "ReplicaSet" and owner == other.metadata.controller
+
+
 class _AsPlanned(Scheduler):
     """A moved pod waits until the filters let it onto its planned node, for a minute at most.
 
     A budget may let pods go in another order than the plan's, in which that node is never legal.
+    Pods of one ReplicaSet are interchangeable, so they may trade their planned places.
     """
 
     def __init__(self, trial: Trial) -> None:
         super().__init__(trial.world.stage)
         self._trial = trial
         self._held: dict[str, float] = {}
+        self._taken: dict[Slot, str] = {}
 
     def choose(self, wish: Wish, floor: Floor) -> str | No:
-        target = self._trial.target(wish.pod.key)
+        uid = wish.pod.uid
+        targets = {
+            slot: node
+            for slot, node in self._trial.targets(wish.pod).items()
+            if node in floor.sites and self._taken.get(slot, uid) == uid
+        }
         now = self.stage.clock.now()
         own = super().choose(wish, floor)
-        if isinstance(own, No) or target is None or target not in floor.sites:
+        if isinstance(own, No) or not targets:
             return own
-        if now.mono > self._held.setdefault(wish.pod.uid, now.mono) + PATIENCE_S:
+        if now.mono > self._held.setdefault(uid, now.mono) + PATIENCE_S:
             return own
-        if dict(zip(floor.sites, refusals_of(wish, floor), strict=True))[target]:
-            self.mark_at(WAITING, now.after(POLL_S))
-            return No(len(floor.sites), problem=f"{target} does not take it")
-        return target
+        refusals = dict(zip(floor.sites, refusals_of(wish, floor), strict=True))
+        for slot, node in targets.items():
+            if not refusals[node]:
+                self._taken[slot] = uid
+                return node
+        self.mark_at(WAITING, now.after(POLL_S))
+        return No(len(floor.sites), problem="no planned node takes it")
