@@ -337,3 +337,38 @@ def test_r1_pods_that_come_back_are_left_alone_while_others_are_waited_for() -> 
     world.drop(world.view.all(PODS)["shop", "slow"])
     world.run(row, for_s=15)
     assert "web-3" in [one.ref.name for one in world.done(Evict)]
+
+
+def returned_pair(row: Row) -> World:
+    """Two pods are back for the third time, under a budget that allows one disruption."""
+    world = World(node())
+    for number in range(3):
+        world.put(pod(f"a-{number}"))
+        world.put(pod(f"b-{number}"))
+        world.run(row, for_s=15)
+        for one in world.view.sorted(PODS):
+            world.drop(one)
+    for obj in (pod("a-3"), pod("b-3"), budget(allowed=1)):
+        world.put(obj)
+    return world
+
+
+def test_r1_returning_pods_that_cannot_leave_together_are_evicted_only_rarely() -> None:
+    row = by_person()
+    world = returned_pair(row)
+    world.run(row, for_s=300)
+    assert "a-3" not in [one.ref.name for one in world.done(Evict)]
+    assert any("does not allow 2 disruptions" in one.message for one in world.events())
+
+    world.run(row, for_s=300)
+    assert [one.ref.name for one in world.done(Evict)].count("a-3") == 1
+
+
+def test_r1_returning_pods_leave_as_soon_as_their_budget_is_wide_enough() -> None:
+    row = by_person()
+    world = returned_pair(row)
+    world.run(row, for_s=60)
+    world.put(budget(allowed=2))
+    world.run(row, for_s=1)
+
+    assert {"a-3", "b-3"} <= {one.ref.name for one in world.done(Evict)}

@@ -34,6 +34,20 @@ def test_r69_no_more_naked_pods_go_than_their_budget_allows(
     assert sum(len(one["nodes"]) for one in plan["commands"]) == going
 
 
+@pytest.mark.parametrize(
+    ("nodes", "allowed", "first"), [("bb", 1, []), ("bb", 2, [1]), ("bc", 1, [1]), ("bc", 2, [2])]
+)
+def test_r1_consolidation_moves_only_as_many_tolerating_pods_as_can_leave_together(
+    tmp_path: Path, nodes: str, allowed: int, first: list[int]
+) -> None:
+    everything = [{"operator": "Exists"}]
+    pods = (pod(f"web-{number}", on, tolerations=everything) for number, on in enumerate(nodes))
+    items = [kept("a"), *map(node, sorted(set(nodes))), budget("web", allowed), *pods]
+    plan = planned(written(tmp_path, *items))
+    assert [len(one["nodes"]) for one in plan["commands"][:1]] == first
+    assert ("tolerating the cordon" in str(plan["blockers"])) == (not first)
+
+
 def test_a_plan_says_when_the_drain_of_a_deleted_node_would_stall(tmp_path: Path) -> None:
     naked = (pod(f"web-{number}", "b", owner="") for number in range(2))
     dump = written(tmp_path, kept("a"), node("b"), budget("web", 1), *naked)

@@ -5,12 +5,16 @@ Must not: decide anything.
 
 from __future__ import annotations
 
+import msgspec
+
 from unmoor.model.base import Key, Object
+from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.kinds import ref_of
 from unmoor.model.node import Node
+from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.wording import counted, named
-from unmoor.policy.drain import Deadline, Plan
+from unmoor.policy.drain import Deadline, Plan, about_budgets, is_held
 from unmoor.policy.pods import about_unreadable
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -151,3 +155,33 @@ def deadline_problem(node: Node, method: Method, deadline: Deadline) -> list[Ver
         return []
     message = f"node {node.name}: {deadline.problem}; it is ignored"
     return [hindrance(node, method, Reason.INVALID, message)]
+
+
+def refused(
+    node: Node,
+    pod: Pod,
+    problem: Problem,
+    budgets: tuple[PodDisruptionBudget, ...],
+    method: Method,
+) -> Verdict:
+    """Say why an eviction was refused, on node and pod (spec 5.3's pseudo-node is not copied)."""
+    if len(budgets) > 1:
+        reason, message = Reason.TWO_BUDGETS, about_budgets(pod, budgets)
+    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_held(pod, budgets):
+        reason, message = Reason.BUDGET, about_budgets(pod, budgets)
+    else:
+        reason = Reason.EVICTION_REFUSED
+        message = (
+            f"the eviction of pod {pod.namespace}/{pod.name} was refused "
+            f"({problem.kind}): {problem.message}; it is asked again"
+        )
+    verdict = hindrance(
+        node,
+        method,
+        reason,
+        message,
+        pod=f"{pod.namespace}/{pod.name}",
+        budgets=", ".join(f"{one.namespace}/{one.name}" for one in budgets),
+        code=problem.code,
+    )
+    return msgspec.structs.replace(verdict, also_on=(ref_of(pod),))

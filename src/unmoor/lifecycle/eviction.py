@@ -6,7 +6,8 @@ a budget over the pod changes for the better (E15).
 
 Pods that come back (R1): a workload that tolerates the cordon may be evicted, and its successor
 land on the same node. After some rounds that is reported, and the owner's pods are *passed*, no
-longer waited for, as soon as each has been admitted once more.
+longer waited for, as soon as each has been admitted once more. If a budget does not let them
+all go at once, they are evicted only rarely, in case another node would take one by then.
 
 Must not: decide whose turn it is (``policy.drain``), or assume that an eviction was admitted.
 """
@@ -19,20 +20,21 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.lifecycle.drain_report import hindrance
+from unmoor.lifecycle.drain_report import hindrance, refused
 from unmoor.lifecycle.effects import AnyEffect, Evict, Publish, say_all
 from unmoor.lifecycle.step import Step
-from unmoor.model.base import Ref
+from unmoor.model.base import Key, Ref
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.kinds import ref_of
 from unmoor.model.moment import Moment, doubled_s, earliest
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked, Problem, ProblemKind
+from unmoor.model.observation import Asked, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
 from unmoor.policy import pods as standing
-from unmoor.policy.drain import Plan, about_budgets, is_held
+from unmoor.policy import stalls
+from unmoor.policy.drain import Plan, is_held
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 ASKED_MAX = 1_000
@@ -232,7 +234,7 @@ def ask(
     """Ask those whose back-off is over; the step's memory says when each may be asked again."""
     tries = dict(memory.tries)
     together_at = memory.together_at
-    is_due = _is_due_together(view, plan, memory, moment)
+    due_at = _due_together_at(view, plan, budgets_of, memory, moment)
     effects: list[AnyEffect] = []
     wakes: list[float] = []
     # Their last eviction is of use only when the machine can end right after it.
@@ -244,7 +246,7 @@ def ask(
             tries[pod.uid] = known
         is_eased = known is not None and _is_eased(known, budgets)
         if is_returning(view, memory, pod):
-            free_at = moment.mono if is_due else memory.together_at
+            free_at = due_at
         elif known is None or is_eased:
             free_at = moment.mono
         else:
@@ -277,17 +279,26 @@ def ask(
     )
 
 
-def _is_due_together(view: View, plan: Plan, memory: Memory, moment: Moment) -> bool:
+def _due_together_at(
+    view: View, plan: Plan, budgets_of: Budgets, memory: Memory, moment: Moment
+) -> float:
     """Pods that keep coming back are asked together, or they would never all be passed at once.
 
     Each round waits longer: a pod that has not started goes the moment it is asked, and its
     successor may be here in the same moment. While no budget holds one, they are asked as soon as
     they come.
     """
-    if moment.mono >= memory.together_at:
-        return True
+    if _too_narrow(view, plan, budgets_of, memory):
+        return max(memory.together_at, memory.begun_at) + view.settings.cadence.returning_retry_s
     answers = (view.answer(Asked.EVICTION, pod.uid) for pod in plan.waiting)
-    return all(one is None or one.problem is None for one in answers)
+    is_held_back = any(one is not None and one.problem is not None for one in answers)
+    return memory.together_at if is_held_back else moment.mono
+
+
+def _too_narrow(view: View, plan: Plan, budgets_of: Budgets, memory: Memory) -> dict[Key, int]:
+    """The budgets that do not let several returning pods go at once, and what each must allow."""
+    pods = [pod for pod in plan.turn if is_returning(view, memory, pod)]
+    return stalls.too_narrow(pods, lambda pod: budgets_of[pod.uid]) if len(pods) > 1 else {}
 
 
 def _returned(
@@ -345,7 +356,13 @@ def held_back(
 
     A refusal is old news once the budget allows: whom this step asks again gets a new answer soon.
     """
-    verdicts = []
+    narrow = _too_narrow(view, plan, budgets_of, asked.memory or Memory())
+    verdicts = [
+        hindrance(
+            node, method, Reason.BUDGET, stalls.about_returns(key, needed), budgets="/".join(key)
+        )
+        for key, needed in narrow.items()
+    ]
     again = {effect.ref.uid for effect in asked.effects if isinstance(effect, Evict)}
     for pod in plan.turn:
         answer = view.answer(Asked.EVICTION, pod.uid)
@@ -355,35 +372,5 @@ def held_back(
         budgets = budgets_of[pod.uid]
         if pod.uid in again and is_full and not is_held(pod, budgets):
             continue
-        verdicts.append(_held(node, pod, answer.problem, budgets, method))
+        verdicts.append(refused(node, pod, answer.problem, budgets, method))
     return tuple(verdicts)
-
-
-def _held(
-    node: Node,
-    pod: Pod,
-    problem: Problem,
-    budgets: tuple[PodDisruptionBudget, ...],
-    method: Method,
-) -> Verdict:
-    """On the real node, and on the pod (spec 5.3's pseudo-node is not copied)."""
-    if len(budgets) > 1:
-        reason, message = Reason.TWO_BUDGETS, about_budgets(pod, budgets)
-    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_held(pod, budgets):
-        reason, message = Reason.BUDGET, about_budgets(pod, budgets)
-    else:
-        reason = Reason.EVICTION_REFUSED
-        message = (
-            f"the eviction of pod {pod.namespace}/{pod.name} was refused "
-            f"({problem.kind}): {problem.message}; it is asked again"
-        )
-    verdict = hindrance(
-        node,
-        method,
-        reason,
-        message,
-        pod=f"{pod.namespace}/{pod.name}",
-        budgets=", ".join(f"{one.namespace}/{one.name}" for one in budgets),
-        code=problem.code,
-    )
-    return msgspec.structs.replace(verdict, also_on=(ref_of(pod),))

@@ -214,6 +214,10 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     eviction_backoff_most_s: Annotated[
         float, Meta(description="the longest wait between two attempts")
     ] = 10.0
+    returning_retry_s: Annotated[
+        float,
+        Meta(description="between evictions of returning pods that a budget lets go only in turn"),
+    ] = 600.0
     admitted_wait_s: Annotated[
         float, Meta(description="an evicted pod that does not terminate by then is asked again")
     ] = 10.0

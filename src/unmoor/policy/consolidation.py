@@ -44,6 +44,7 @@ from unmoor.policy.command import (
     wanted,
 )
 from unmoor.policy.look import Look
+from unmoor.policy.pods import may_return
 from unmoor.policy.removal import Refused, Removal, no_place, price_at, price_of, removal_of
 from unmoor.policy.second_thoughts import backed_off
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -89,7 +90,8 @@ def propose(look: Look) -> Proposal:
         single = _one_by_one(look, every, (*empties, *others))
         if single.command is None:
             return single
-    several = stalls.together((*empty, *filled), look.roster.budgets_over)
+    over = look.roster.budgets_over
+    several = stalls.together(stalls.safe_from_returns((*empty, *filled), over), over)
     removal = multi_node.find(look, several, lambda one: _held_back(look, one) is None)
     if removal is not None:
         return _proposed(found, removal, _words(removal))
@@ -119,6 +121,11 @@ def _chosen(look: Look, nodes: Sequence[Candidate]) -> Removal | Refused:
 
 
 def _held_back(look: Look, removal: Removal) -> Refused | None:
+    # A drain that never ends holds up every later command (R3): no saving is worth that risk.
+    tolerating = (pod for one in removal.nodes for pod in one.pods if may_return(pod))
+    for budget, needed in stalls.too_narrow(tolerating, look.roster.budgets_over).items():
+        message = f"the drain might never end: {stalls.about_returns(budget, needed)}"
+        return Refused(Reason.BUDGET, message, {"budget": "/".join(budget)})
     return backed_off(look, removal, METHOD) or stranding.about(look, removal, is_for_price=True)
 
 

@@ -1,6 +1,7 @@
-"""Would a drain stall, because pods without an owner use up a disruption budget for good? (R69)
+"""Would a drain stall on a disruption budget that allows evictions now?
 
-A budget recovers from an eviction when the pod's successor is ready. A naked pod has none.
+A budget recovers from an eviction when the pod's successor is ready. A naked pod has none (R69).
+Pods that tolerate the cordon may keep coming back, and then can only leave all at once (R1).
 
 Must not: judge a budget that allows nothing already (``candidates``).
 """
@@ -14,7 +15,9 @@ from typing import TypeAlias
 from unmoor.model.base import Key
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.pod import Pod
+from unmoor.model.wording import counted
 from unmoor.policy.command import Candidate
+from unmoor.policy.pods import may_return
 
 BudgetsOver: TypeAlias = Callable[[Pod], Sequence[PodDisruptionBudget]]
 
@@ -40,6 +43,37 @@ def together(ordered: Sequence[Candidate], over: BudgetsOver) -> list[Candidate]
             kept.append(one)
             evicted += more
     return kept
+
+
+def too_narrow(pods: Iterable[Pod], over: BudgetsOver) -> dict[Key, int]:
+    """Return the budgets that do not let these pods go at once, and what each must allow."""
+    budgets = [one for pod in pods if pod.is_ready and not pod.is_deleting for one in over(pod)]
+    needed = Counter(one.key for one in budgets)
+    return {
+        one.key: needed[one.key]
+        for one in budgets
+        if one.status.disruptions_allowed < needed[one.key]
+    }
+
+
+def safe_from_returns(ordered: Sequence[Candidate], over: BudgetsOver) -> list[Candidate]:
+    """Return those whose drain ends even if all tolerating pods gather on one of them."""
+    kept, tolerating = [], list[Pod]()
+    for one in ordered:
+        more = [pod for pod in one.pods if over(pod) and may_return(pod)]
+        if not (more and too_narrow([*tolerating, *more], over)):
+            kept.append(one)
+            tolerating += more
+    return kept
+
+
+def about_returns(budget: Key, needed: int) -> str:
+    """Say why a budget is :func:`too_narrow`, and what helps."""
+    return (
+        "pods that return to a cordoned node can only leave it together, and disruption budget "
+        f"{'/'.join(budget)} does not allow {counted(needed, 'disruption')}; widen it, or remove "
+        "their toleration of node.kubernetes.io/unschedulable"
+    )
 
 
 def about(budget: PodDisruptionBudget) -> str:

@@ -172,7 +172,9 @@ def _gathered(
 
 
 def _of_pods(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:
-    stalling = stalls.stalling(candidate.pods, partial(drain.budgets_over, world))
+    over = partial(drain.budgets_over, world)
+    stalling = stalls.stalling(candidate.pods, over)
+    narrow = stalls.too_narrow(filter(pods.may_return, candidate.pods), over)
     for pod in candidate.pods:
         for number, budget in enumerate(drain.budgets_over(world, pod)):
             if number:
@@ -182,6 +184,8 @@ def _of_pods(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, 
                     Reason.BUDGET,
                     "let it allow one eviction: loosen it, or add a ready replica",
                 )
+            elif budget.key in narrow:
+                why = (Reason.BUDGET, "widen it, or stop its pods from tolerating the cordon")
             else:
                 continue
             yield _Cause(kinds.BUDGETS.kind, "/".join(budget.key), *why), _dropping(budget)
