@@ -14,6 +14,7 @@ from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.policy import candidates, consolidation, stranding
+from unmoor.policy.binding import NODES_MAX
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Removal, removal_of
 from unmoor.policy.verdict import Method, Reason
@@ -79,6 +80,20 @@ def test_a_budget_keeps_the_peer_on_the_cordoned_node(
     pods = (pod(f"web-{number}", "old", affinity=near("web", key)) for number in range(2))
     why = why_old_stays(tmp_path, *pods, budget("web", allowed))
     assert "PodDisruptionBudget default/web" in why if is_held else not why
+
+
+def test_a_budget_that_keeps_the_peer_is_seen_in_a_large_cluster(tmp_path: Path) -> None:
+    pods = (
+        pod(f"web-{number}", "old", affinity=near("web", names.HOSTNAME)) for number in range(2)
+    )
+    others = (kept(f"n-{number}") for number in range(NODES_MAX))
+    assert "PodDisruptionBudget" in why_old_stays(tmp_path, *pods, *others, budget("web", 1))
+
+
+def test_pods_that_keep_to_one_zone_under_a_budget_are_not_sent_to_another(tmp_path: Path) -> None:
+    """Only a new machine would take the first of them in their zone, and nobody orders one."""
+    trial = Trial(surveyed(tmp_path, *random_dump(48, has_pending=True)), is_bound=True)
+    assert trial.compare().is_equal
 
 
 def test_a_drifted_node_that_is_held_says_why(tmp_path: Path) -> None:

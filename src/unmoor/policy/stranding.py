@@ -10,7 +10,7 @@ Must not: know any method, or simulate anything where no moved pod has a require
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -42,22 +42,24 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
     Unless the removal ``is_for_price``, a pod counts only if no new machine would take it either.
     """
     view, simulation = look.view, look.simulation
-    if simulation is None or len(view.all(kinds.NODES)) > NODES_MAX:
+    if simulation is None:
         return None
     moved = [view.all(kinds.PODS)[key] for key in removal.plan.placements]
     if not any(map(_required, moved)):
         return None
     going = [one.node.name for one in removal.nodes]
     waves = waves_of(view, going, removal.plan.placements, is_by_size=is_for_price)
-    why = _deadlocked(view, simulation, going, [pod for wave in waves for pod in wave])
-    why = why or _separated(view, simulation, removal, waves, is_for_price=is_for_price)
+    why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
+    if not why and len(view.all(kinds.NODES)) <= NODES_MAX:
+        why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
     return Refused(Reason.NO_PLACE, why) if why else None
 
 
-def _deadlocked(
-    view: View, simulation: Simulation, going: Sequence[str], moved: Sequence[Pod]
-) -> str:
+def _deadlocked(view: View, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
     """A budget lets no peer go until a successor is ready, and none is bound before its peer."""
+    going = {one.node.name for one in removal.nodes}
+    places = {one.name: one for one in simulation.scene.places}
+    places |= {one.name: _expected(simulation, one) for one in removal.plan.machines}
     covered: dict[Key, list[Pod]] = {}
     for pod in (one for one in moved if one.is_ready and one.node_name in going):
         for budget in drain.budgets_over(view, pod):
@@ -66,10 +68,22 @@ def _deadlocked(
         allowed = max(view.all(kinds.BUDGETS)[key].status.disruptions_allowed, 1)
         # Those that wait for the last one may have used up the budget before its turn.
         *earlier, last = pods
-        waiting = [pod.key for pod in earlier if _peers(view, pod, [last])]
+        waiting = [
+            pod.key
+            for pod in earlier
+            if _peers(view, pod, [last])
+            and not _has_peers_at(
+                view,
+                pod,
+                places.get(removal.plan.placements[pod.key]),
+                _meanwhile(places, going, last),
+            )
+        ]
         if len(waiting) < allowed:
             continue
-        stuck = _refused(simulation, going, [pod for pod in moved if pod is not last])
+        stuck = _refused(
+            simulation, places.values(), going, [pod for pod in moved if pod is not last]
+        )
         if len(waiting := [pod for pod in waiting if pod in stuck]) >= allowed:
             return (
                 f"pod {'/'.join(waiting[0])} would stay Pending: its required podAffinity selects "
@@ -80,19 +94,41 @@ def _deadlocked(
     return ""
 
 
+def _meanwhile(places: Mapping[str, Place], going: Collection[str], last: Pod) -> list[Place]:
+    """Where peers are for certain while ``last`` waits for its turn."""
+    staying = (one for name, one in places.items() if name not in going)
+    return [replace(places[last.node_name], pods=(last,)), *staying]
+
+
+def _has_peers_at(view: View, pod: Pod, to: Place | None, places: Sequence[Place]) -> bool:
+    """Each required term selects a pod of these places in the domain of ``to``."""
+    if to is None:
+        return False
+    for term in _required(pod):
+        key, selection = term.topology_key, term_of(pod, term, view).selection
+        near = (one for one in places if one.labels.get(key) == to.labels.get(key))
+        if not any(selection.has(other) for one in near for other in one.pods):
+            return False
+    return True
+
+
 def _refused(
-    simulation: Simulation, going: Sequence[str], evicted: Sequence[Pod]
+    simulation: Simulation, before: Iterable[Place], going: Collection[str], evicted: Sequence[Pod]
 ) -> Collection[Key]:
-    """Those that find no place while the other pods are still on the cordoned nodes."""
+    """Those that find no place while the other pods are still on the cordoned nodes.
+
+    A new machine does not count: provisioning plans as if those pods had left, and orders none.
+    """
     keys = {pod.key for pod in evicted}
     places = [
         replace(one, is_cordoned=True, pods=tuple(pod for pod in one.pods if pod.key not in keys))
         if one.name in going
         else one
-        for one in simulation.scene.places
+        for one in before
     ]
     places.append(Place(name=_EVICTED, labels={}, allocatable={}, pods=tuple(evicted)))
-    return simulation.with_places(places).without([_EVICTED]).refused
+    outcome = simulation.with_places(places).without([_EVICTED])
+    return {*outcome.refused, *(pod for one in outcome.machines for pod in one.pods)}
 
 
 def _separated(
