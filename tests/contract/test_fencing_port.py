@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -12,8 +14,11 @@ from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.runtime.ports import CloudError, Unreachable
 
 PROGRAM = """#!/bin/sh
-case "$1" in hangs) sleep 600;; fails) echo off; exit 3;; *) cat "$2";; esac
+case "$1" in
+  hangs) sleep 600;; fails|exits) echo off; exit 3;; floods) echo off; yes "" >&"$2";; *) cat "$2";;
+esac
 """
+UNBLOCK = threading.Event()
 
 
 class FromFile:
@@ -22,6 +27,10 @@ class FromFile:
     async def power_state(self, target: FencingTarget) -> str:
         if target.name == "hangs":
             await asyncio.Event().wait()
+        if target.name == "blocks":
+            UNBLOCK.wait()
+        if target.name == "exits":
+            sys.exit(3)
         if target.name == "fails":
             raise KeyError(target.name)
         return await asyncio.to_thread(Path(target.provider_id).read_text)
@@ -52,7 +61,9 @@ async def test_it_reports_the_state_of_the_moment(plugin: str, tmp_path: Path) -
         assert await port.power_state(FencingTarget("a", "1", str(file))) is state
 
 
-@pytest.mark.parametrize(("node", "says"), [("fails", "off"), ("a", ""), ("a", "not off")])
+@pytest.mark.parametrize(
+    ("node", "says"), [("fails", "off"), ("exits", "off"), ("a", ""), ("a", "not off")]
+)
 async def test_a_failure_is_never_off(plugin: str, tmp_path: Path, node: str, says: str) -> None:
     (tmp_path / "state").write_text(says)
 
@@ -65,7 +76,30 @@ async def test_one_that_hangs_is_given_up(plugin: str) -> None:
         await fencing.load(plugin, timeout_s=0.1).power_state(FencingTarget("hangs", "1", ""))
 
 
-@pytest.mark.parametrize("name", ["nobody", "exec:/nowhere", "no.such:thing", "builtins:object"])
+@pytest.mark.parametrize(
+    "name", ["nobody", "exec:/nowhere", "no.such:thing", "builtins:object", "sys:exit"]
+)
 def test_what_is_no_plugin_is_refused_by_name(name: str) -> None:
     with pytest.raises(fencing.PluginError, match=name.removeprefix("exec:")):
         fencing.load(name)
+
+
+async def test_one_that_blocks_holds_up_only_its_own_node(tmp_path: Path) -> None:
+    (tmp_path / "state").write_text("off")
+    port = fencing.load(f"{__name__}:FromFile")
+    stuck, other = (FencingTarget(name, name, f"{tmp_path}/state") for name in ("blocks", "a"))
+    UNBLOCK.clear()
+    first = asyncio.create_task(port.power_state(stuck))
+
+    assert await port.power_state(other) is PowerState.OFF
+    with pytest.raises(Unreachable, match="has not returned"):
+        await port.power_state(stuck)
+    UNBLOCK.set()
+    assert await first is PowerState.OFF
+
+
+@pytest.mark.parametrize("plugin", ["program"], indirect=True)
+@pytest.mark.parametrize("stream", ["1", "2"])
+async def test_a_program_that_prints_without_end_is_killed(plugin: str, stream: str) -> None:
+    with pytest.raises(CloudError, match="printed over"):
+        await fencing.load(plugin).power_state(FencingTarget("floods", "1", stream))

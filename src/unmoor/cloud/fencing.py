@@ -6,6 +6,9 @@
 | ``module:factory`` | a callable without arguments that returns a ``Fencing`` |
 | ``NAME`` | such a callable, registered as an entry point of the group ``unmoor.fencing`` |
 
+Each call of a Python plug-in has its own thread and event loop, so it may block. It must be thread
+safe, and keep nothing between calls that is bound to a loop.
+
 Must not: switch a machine off. A plug-in only reports.
 """
 
@@ -16,7 +19,9 @@ import os
 import pkgutil
 import shutil
 import signal
-from contextlib import suppress
+import threading
+from concurrent.futures import Future
+from contextlib import closing, suppress
 from importlib.metadata import entry_points
 
 from unmoor.model.fencing import FencingTarget, PowerState
@@ -25,6 +30,8 @@ from unmoor.runtime.ports import CloudError, Fencing, PortError, Unreachable
 
 GROUP = "unmoor.fencing"
 TIMEOUT_S = 10.0
+OUTPUT_MAX_BYTES = 65_536
+"""A program that prints more, on both streams together, is killed."""
 
 
 class PluginError(Exception):
@@ -47,11 +54,11 @@ def load(name: str, *, timeout_s: float = TIMEOUT_S) -> Fencing:
         )
     try:
         plugin = (pkgutil.resolve_name(name) if has_colon else installed[name].load())()
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         raise PluginError(f"{name!r} cannot be loaded: {error!r}") from error
     if not callable(getattr(plugin, "power_state", None)):
         raise PluginError(f"{name!r} must return an object with the method power_state(target)")
-    return _Guarded(plugin, timeout_s)
+    return _Guarded(_Threaded(plugin, timeout_s), timeout_s)
 
 
 class _Guarded:
@@ -73,28 +80,84 @@ class _Guarded:
             raise CloudError("failed", cut(repr(error))) from error
 
 
+class _Threaded:
+    """A thread cannot be stopped, so each is a daemon, and a node has at most one."""
+
+    def __init__(self, plugin: Fencing, timeout_s: float) -> None:
+        self._plugin = _Guarded(plugin, timeout_s)
+        self._busy: set[FencingTarget] = set()
+
+    async def power_state(self, target: FencingTarget) -> PowerState:
+        if target in self._busy:
+            raise Unreachable(f"the previous call for node {target.name} has not returned")
+        answer: Future[PowerState] = Future()
+        answer.set_running_or_notify_cancel()
+        answer.add_done_callback(lambda _: self._busy.discard(target))
+        self._busy.add(target)
+        try:
+            threading.Thread(target=self._call, args=(target, answer), daemon=True).start()
+        except RuntimeError as error:  # the system has no more threads
+            answer.set_exception(error)
+        return await asyncio.wrap_future(answer)
+
+    def _call(self, target: FencingTarget, answer: Future[PowerState]) -> None:
+        try:
+            answer.set_result(asyncio.run(self._plugin.power_state(target)))
+        except PortError as error:
+            answer.set_exception(error)
+        except BaseException as error:  # noqa: BLE001 - its sys.exit() must not end the process
+            answer.set_exception(CloudError("failed", cut(repr(error))))
+
+
+class _Output(asyncio.SubprocessProtocol):
+    """``done``: the program has exited and closed its streams, or has printed too much."""
+
+    def __init__(self) -> None:
+        self.out, self.err = bytearray(), bytearray()
+        self.done, self.exited = asyncio.Event(), asyncio.Event()
+
+    @property
+    def is_too_long(self) -> bool:
+        return len(self.out) + len(self.err) > OUTPUT_MAX_BYTES
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        if not self.done.is_set():
+            (self.out if fd == 1 else self.err).extend(data)
+        if self.is_too_long:
+            self.done.set()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        del exc
+        self.done.set()
+
+
 class _Program:
     def __init__(self, path: str) -> None:
         self._path = path
 
     async def power_state(self, target: FencingTarget) -> PowerState:
-        process = await asyncio.create_subprocess_exec(
+        process, output = await asyncio.get_running_loop().subprocess_exec(
+            _Output,
             self._path,
             target.name,
             target.provider_id,
             stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
             start_new_session=True,
         )
-        try:
-            out, err = await process.communicate()
-        except asyncio.CancelledError:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-            raise
-        if process.returncode:
-            said = cut(err.decode(errors="replace").strip())
-            raise CloudError("failed", f"{self._path} exited with {process.returncode}: {said}")
-        return PowerState(out.decode(errors="replace").strip())
+        with closing(process):
+            try:
+                await output.done.wait()
+            finally:
+                if output.is_too_long or not output.done.is_set():
+                    with suppress(ProcessLookupError):
+                        os.killpg(process.get_pid(), signal.SIGKILL)
+                    await output.exited.wait()
+        if output.is_too_long:
+            raise CloudError("failed", f"{self._path} printed over {OUTPUT_MAX_BYTES} bytes")
+        if code := process.get_returncode():
+            said = cut(output.err.decode(errors="replace").strip())
+            raise CloudError("failed", f"{self._path} exited with {code}: {said}")
+        return PowerState(output.out.decode(errors="replace").strip())

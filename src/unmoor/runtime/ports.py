@@ -246,7 +246,7 @@ class Fencing(Protocol):
     async def power_state(self, target: FencingTarget) -> PowerState:
         """The state now, never from a cache; UNKNOWN for a machine that it does not know.
 
-        Raises CloudError or Unreachable. Must not block the event loop.
+        Raises CloudError or Unreachable. ``cloud.fencing`` says how a plug-in is run.
         """
         ...
 
