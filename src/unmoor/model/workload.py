@@ -32,6 +32,11 @@ class WorkloadSpec(Struct):
     replicas: int | None = None
     selector: LabelSelector | None = None
 
+    @property
+    def desired(self) -> int:
+        """``replicas``, or the API's default of 1."""
+        return 1 if self.replicas is None else self.replicas
+
 
 class WorkloadStatus(Struct):
     """Observed counts."""

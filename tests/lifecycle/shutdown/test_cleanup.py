@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from tests.builders import REPLICA_SET, at, changed, pod
+from tests.builders import REPLICA_SET, at, changed, condition, pod
 from tests.lifecycle.driver import Row, World
 from unmoor.lifecycle.effects import Delete
 from unmoor.lifecycle.shutdown import cleanup
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.pod import Pod
 from unmoor.model.settings import METHODS, Settings
-from unmoor.model.workload import ReplicaSet, WorkloadSpec
+from unmoor.model.workload import Job, JobSpec, JobStatus, ReplicaSet, WorkloadSpec
 from unmoor.policy.shutdown.status import REJECTED_STATUS_MESSAGE, TERMINATED_MESSAGE
 
 ROW = Row("shutdown-cleanup", cleanup.advance, lambda _: [REPLICA_SET.uid])
@@ -25,7 +25,7 @@ def ended(
     return changed(made, status__reason="Terminated", status__message=message)
 
 
-def web(replicas: int) -> ReplicaSet:
+def web(replicas: int | None) -> ReplicaSet:
     meta = ObjectMeta(name="web", namespace="shop", uid=REPLICA_SET.uid)
     return ReplicaSet(metadata=meta, spec=WorkloadSpec(replicas=replicas))
 
@@ -49,6 +49,7 @@ def test_s08_only_pods_ended_by_shutdown_are_deleted(keep: int | None, gone: str
     [
         ((ended("a"), NEW, web(1)), "a"),
         ((ended("a"), web(0)), "a"),
+        ((ended("a"), web(None)), ""),
         ((ended("a"), NEW, web(2)), ""),
         ((ended("a"), pod("older")), ""),
         ((ended("a", phase="Running"), NEW), ""),
@@ -64,3 +65,33 @@ def test_a_pod_stays_until_it_is_finished_counted_and_replaced(
 def test_a_paused_or_observed_cluster_is_not_cleaned_up() -> None:
     assert not deleted(ended("a"), NEW, kept_shutdown_pods=0, paused="true")
     assert not deleted(ended("a"), NEW, kept_shutdown_pods=0, observe=METHODS)
+
+
+def job(outcome: str = "", succeeded: int = 0, **spec: int) -> Job:
+    conditions = (condition(outcome, "True"),) if outcome else ()
+    status = JobStatus(succeeded=succeeded, conditions=conditions)
+    return Job(metadata=web(1).metadata, spec=JobSpec(**spec), status=status)
+
+
+@pytest.mark.parametrize(
+    ("kind", "other", "owners", "gone"),
+    [
+        ("DaemonSet", NEW, (), "a"),
+        ("DaemonSet", changed(NEW, spec__node_name="elsewhere"), (), ""),
+        ("StatefulSet", NEW, (), ""),
+        ("Job", NEW, (), ""),
+        ("Job", NEW, (job(),), "a"),
+        ("Job", NEW, (job(parallelism=2),), ""),
+        ("Job", NEW, (job(succeeded=2, parallelism=2, completions=3),), "a"),
+        ("Job", NEW, (job("Failed"),), ""),
+        ("Job", ended("done", 1, "", "Succeeded"), (job(succeeded=1, completions=2),), ""),
+        ("Job", ended("done", 1, "", "Succeeded"), (job("Complete"),), "a"),
+    ],
+)
+def test_not_every_newer_pod_is_a_replacement(
+    kind: str, other: Pod, owners: tuple[Job, ...], gone: str
+) -> None:
+    references = (changed(REPLICA_SET, kind=kind),)
+    pods = [changed(one, metadata__owner_references=references) for one in (ended("a"), other)]
+
+    assert deleted(*pods, *owners, kept_shutdown_pods=0) == gone

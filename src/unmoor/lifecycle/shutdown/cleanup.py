@@ -13,11 +13,12 @@ from datetime import datetime
 
 from unmoor.lifecycle.effects import Fact, delete_as_seen
 from unmoor.lifecycle.step import Step
-from unmoor.model.kinds import REPLICA_SETS
+from unmoor.model.kinds import DAEMON_SETS, JOBS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import FIRST, Moment
 from unmoor.model.pod import Pod
 from unmoor.model.settings import METHODS
 from unmoor.model.snapshot import View
+from unmoor.model.workload import Job
 from unmoor.policy import pause
 from unmoor.policy.shutdown.status import REJECTED_MESSAGE, TERMINATED_MESSAGE
 
@@ -54,16 +55,34 @@ def advance(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
 
 
 def _replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]:
-    """A ReplicaSet has all its replicas ready; another owner has a newer pod, ready or done."""
+    """Return those of ``ended`` whose work other pods of their owner have taken over."""
     others = [pod for pod in pods if not is_ended_by_shutdown(pod)]
-    owner = ended[0].metadata.controller
-    replica_set = view.get(REPLICA_SETS, owner.name, ended[0].namespace) if owner else None
-    if owner is not None and replica_set is not None and replica_set.uid == owner.uid:
-        wanted = replica_set.spec.replicas or 0
-        return ended if sum(pod.is_ready for pod in others) >= wanted else []
+    ready = [pod for pod in others if pod.is_ready]
+    owner, namespace = ended[0].metadata.controller, ended[0].namespace
+    if owner is None or owner.kind == STATEFUL_SETS.kind:
+        return []  # its replacement needs its name, so the StatefulSet deletes it
+    if owner.kind == DAEMON_SETS.kind:
+        served = {pod.node_name for pod in ready}
+        return [pod for pod in ended if pod.node_name in served]
+    if owner.kind == JOBS.kind:
+        job = view.get(JOBS, owner.name, namespace)
+        return ended if job and job.uid == owner.uid and _lacks_no_pod(job, len(ready)) else []
+    replica_set = view.get(REPLICA_SETS, owner.name, namespace)
+    if replica_set is not None and replica_set.uid == owner.uid:
+        return ended if len(ready) >= replica_set.spec.desired else []
     healthy = (pod for pod in others if pod.is_ready or pod.status.phase == "Succeeded")
     newest = max(map(_created, healthy), default=FIRST)
     return [pod for pod in ended if _created(pod) < newest]
+
+
+def _lacks_no_pod(job: Job, ready: int) -> bool:
+    """It is complete, or runs as many pods as it may. A failed Job's pods say why it failed."""
+    if job.is_finished:
+        return any(one.type == "Complete" and one.is_true for one in job.status.conditions)
+    wanted = job.spec.parallelism or 1
+    if job.spec.completions is not None:
+        wanted = min(wanted, job.spec.completions - job.status.succeeded)
+    return ready >= wanted
 
 
 def _created(pod: Pod) -> datetime:
