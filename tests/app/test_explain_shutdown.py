@@ -61,7 +61,9 @@ def plugin(priority: int = CRITICAL_PRIORITY, driver: str = DRIVER) -> JSON:
 
 
 RECORD = {
-    names.OUT_OF_SERVICE_RECORD: json.dumps({"by": "controller", "at": BORN, "proof": "secret"})
+    names.OUT_OF_SERVICE_RECORD: json.dumps(
+        {"by": "controller", "at": BORN, "proof": "secret", "cluster": "secret"}
+    )
 }
 REJECTED = {"status": {"phase": "Failed", "message": REJECTED_STATUS_MESSAGE}}
 CASES = [
@@ -121,7 +123,7 @@ def test_a_lost_node_and_its_pod_point_to_the_rescue(target: str) -> None:
     said = " ".join(run(f"explain {target}", down(), TERMINATING).split())
 
     assert "stuck until the node returns" in said
-    assert "unmoor rescue node/a" in said
+    assert "unmoor rescue node/a --fencing exec:PROGRAM" in said
     assert "rescue" not in run(f"explain {target}", node("a"), TERMINATING)
 
 

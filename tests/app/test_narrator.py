@@ -7,6 +7,8 @@ import pytest
 
 from tests.app.test_metrics import HandClock
 from tests.builders import NOW, at, changed, condition, disruption, machine, moment, node, pod
+from tests.lifecycle.shutdown import lost
+from tests.lifecycle.shutdown.test_out_of_service import tainted
 from unmoor.app.narrator import AGAIN_S, GONE_KEPT, Line, Narrator
 from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.lifecycle.registration import STARTUP_TAINTS_EXIST
@@ -255,3 +257,20 @@ def test_a_command_that_is_over_says_how_many_pods_it_moved(
     heard.narrator.see(before, after)
 
     assert heard.texts() == [f"disruption drift-1 (a) is Succeeded{said}"]
+
+
+def test_an_out_of_service_taint_is_told_with_its_proof() -> None:
+    heard, bare, ours = Heard(), lost.node(), lost.node_in(tainted())
+    for old, new in (
+        (bare, ours),
+        (ours, ours),
+        (ours, bare),
+        (bare, changed(bare, spec=ours.spec)),
+    ):
+        heard.narrator.see(old, new)
+
+    assert heard.texts() == [
+        "tainted a out-of-service: the cloud reports sim:///a as stopped",
+        "node a is no longer tainted out-of-service",
+        "node a is tainted out-of-service",
+    ]

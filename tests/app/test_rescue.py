@@ -56,6 +56,15 @@ async def test_with_nobody_to_ask_it_refuses_and_says_what_to_give(cluster: Clus
     assert not is_tainted(cluster)
 
 
+async def test_a_refusal_gives_its_reason_once(
+    cluster: Cluster, capfd: pytest.CaptureFixture[str]
+) -> None:
+    _, out = await rescue(cluster)
+
+    assert out.endswith("failed   powered-off\n")
+    assert capfd.readouterr().err.count("give --cloud or --fencing") == 1
+
+
 async def test_it_taints_on_a_plugins_word_and_offers_the_removal(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -47,7 +47,7 @@ BUGS = {
     ),
     "every taint is ours": Bug(
         "lifecycle/shutdown/out_of_service.py",
-        "(ours := taint_record.ours(node))",
+        "(ours := taint_record.ours(view, node))",
         "(ours := next(iter(taint_record.taints_of(node)), None))",
         "a-taint-of-a-person-stays",
         4,

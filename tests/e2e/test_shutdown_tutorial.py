@@ -11,4 +11,4 @@ pytestmark = pytest.mark.e2e
 def test_every_block_runs_and_prints_what_the_page_shows() -> None:
     controlplane.binaries_or_skip()  # for kubectl
 
-    assert tutorial.hold(tutorial.ROOT / "docs/shutdown.md", limit_s=120) == 5
+    assert tutorial.hold(tutorial.ROOT / "docs/shutdown.md", limit_s=120) == 6

@@ -134,7 +134,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     ("shutdown-pods-left", A, failed(6), failed(6, "out of memory")),
     ("ready-but-out-of-service", (), unmanaged("True", TAINT), unmanaged("Unknown", TAINT)),
     ("pods-stuck-on-lost-node", OVERDUE, unmanaged("Unknown"), unmanaged("Unknown", TAINT)),
-    ("pods-stuck-on-lost-node", unmanaged("Unknown"), OVERDUE, WEB),
+    ("node-lost", WEB, unmanaged("Unknown"), unmanaged("False")),
 ]
 
 

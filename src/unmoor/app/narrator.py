@@ -33,6 +33,7 @@ from unmoor.model.node import Node
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.wording import counted, named
+from unmoor.policy.shutdown.taint_record import record_of, taints_of
 from unmoor.policy.verdict import Method, Verdict
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.runtime.story import Outcome, Record
@@ -177,12 +178,23 @@ class Narrator:
         elif old is not None and old.is_initialized and old.is_ready != new.is_ready:
             said = "is ready again" if new.is_ready else "is not ready: nothing is heard from it"
             self.tell("cluster", f"node {new.name} {said}", is_warning=not new.is_ready)
+        if old is not None:
+            self._out_of_service(old, new)
         if new.is_deleting and (old is None or not old.is_deleting):
             self.asked_at[new.name] = self.at_s
         if new.is_cordoned and old is not None and not old.is_cordoned:
             is_ours = names.CORDONED in new.metadata.annotations
             text = f"cordoned {new.name}" if is_ours else f"node {new.name} is cordoned"
             self.tell("unmoor" if is_ours else "cluster", f"{text}: no new pods go there")
+
+    def _out_of_service(self, old: Node, new: Node) -> None:
+        if taints_of(old) and not taints_of(new):
+            self.tell("cluster", f"node {new.name} is no longer tainted out-of-service")
+        elif taints_of(new) and not taints_of(old):
+            if (record := record_of(new)) and record != record_of(old):
+                self.tell("unmoor", f"tainted {new.name} out-of-service: {record.proof}")
+            else:
+                self.tell("cluster", f"node {new.name} is tainted out-of-service")
 
     def _remove(self, node: str) -> None:
         """A node is gone; who went long before it is forgotten."""

@@ -49,12 +49,14 @@ class Patch(Effect, frozen=True, kw_only=True):
     """Merge ``body`` into an object. The uid in ``ref`` is always checked by the server.
 
     ``resource_version`` is set where the patch replaces what others may have written as well.
+    ``expires_at`` (monotonic): it is not sent after that, and is cancelled if still under way.
     """
 
     ref: Ref
     body: dict[str, Any]
     resource_version: str = ""
     subresource: str = ""
+    expires_at: float | None = None
 
 
 class Create(Effect, frozen=True, kw_only=True):

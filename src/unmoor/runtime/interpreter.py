@@ -14,6 +14,7 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Any, TypeAlias
 
 from unmoor.lifecycle import telling
@@ -37,6 +38,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.observation import OF_THE_API_SERVER, Answer, Asked, Problem, ProblemKind
 from unmoor.model.selection import wish_in
 from unmoor.policy import stock
+from unmoor.runtime import expiry
 from unmoor.runtime.ports import (
     Api,
     ApiError,
@@ -188,8 +190,8 @@ class Interpreter:
         if effect.resource_version:
             preconditions["resourceVersion"] = effect.resource_version
         body = {**effect.body, "metadata": {**effect.body.get("metadata", {}), **preconditions}}
-        answer = await self._api.patch(effect.ref, body, subresource=effect.subresource)
-        self._store.fold(effect.ref.kind, answer)
+        send = partial(self._api.patch, effect.ref, body, subresource=effect.subresource)
+        self._store.fold(effect.ref.kind, await expiry.before(effect.expires_at, self._clock, send))
 
     async def _delete(self, effect: Delete) -> None:
         options = DeleteOptions(

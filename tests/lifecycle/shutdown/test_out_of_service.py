@@ -211,13 +211,38 @@ def test_the_taint_is_withdrawn_when_the_machine_starts_too_early(state: Instanc
     assert is_tainted(world) == (state in {"stopped", "shutting-down", "terminated"})
 
 
-def test_our_taint_does_not_keep_a_returned_kubelet_from_becoming_ready() -> None:
-    world = tainted()
-    lost.report(world, "False")
+@pytest.mark.parametrize("ready", ["False", "Unknown"])
+@pytest.mark.parametrize("left", [(), lost.VOLUME], ids=["clean", "volume left"])
+def test_our_taint_does_not_keep_a_returned_kubelet_from_becoming_ready(
+    ready: str, left: tuple[Object, ...]
+) -> None:
+    world = tainted(*left)
+    lost.report(world, ready)
     world.put(lost.lease(0))
     world.settle(ROW)
 
     assert not is_tainted(world)
+    assert [one.is_warning for one in world.events("BackInService")] == [bool(left)]
+
+
+@pytest.mark.parametrize("cluster", ["another", ""])
+def test_the_taint_of_another_installation_stays(cluster: str) -> None:
+    world = lost.world(node_in(tainted()), identity=changed(IDENTITY, cluster=cluster))
+    lost.report(world, "True")
+    world.settle(ROW)
+
+    assert not world.done(Patch)
+    assert "--remove-taint" in world.events("ReadyButOutOfService")[0].message
+
+
+def test_proof_that_waited_in_a_queue_is_used_and_its_patch_expires_with_it() -> None:
+    world = lost.world()
+    world.step(ROW, "a")
+    world.wait(12)
+    (patch,) = world.step(ROW, "a").effects
+
+    assert isinstance(patch, Patch)
+    assert patch.expires_at == moment(15).mono
 
 
 @pytest.mark.parametrize("record", [None, "{", "[]", '{"by": 1}'])

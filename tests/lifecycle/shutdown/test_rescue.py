@@ -57,7 +57,7 @@ def test_the_taint_is_removed_on_request_after_pods_moved_and_the_node_recovered
     world = lost.world(lost.node(is_ours=False), db, lost.db(), *lost.VOLUME)
 
     assert run(world) == run(world, REMOVE) == "moving pods-gone"
-    assert taint_record.ours(lost.node_in(world)) is None
+    assert taint_record.automatic(lost.node_in(world)) is None
     world.drop(lost.db())
     assert run(world, REMOVE) == "moving volumes-detached"
     world.drop(lost.ATTACHMENT)
@@ -70,10 +70,32 @@ def test_the_taint_is_removed_on_request_after_pods_moved_and_the_node_recovered
     assert run(world, REMOVE) == "untainted taint-removed"
 
 
-def test_it_stops_when_a_tainted_machine_runs() -> None:
-    world = lost.world(lost.node(taints=(TAINT,)), lost.db(), state="running")
+@pytest.mark.parametrize("renewed_s", [-60, -1])
+def test_it_stops_when_a_tainted_machine_runs(renewed_s: int) -> None:
+    node = lost.node(taints=(TAINT,))
+    world = lost.world(node, lost.db(), lost.lease(renewed_s), state="running")
 
     assert run(world) == "refused powered-off"
+
+
+def test_it_stops_when_the_kubelet_of_a_tainted_node_renews_its_lease() -> None:
+    world = lost.world(lost.node(taints=(TAINT,)), lost.db())
+
+    assert run(world, beat=power.Heartbeat(NOW, 0)) == "refused powered-off"
+
+
+@pytest.mark.parametrize("ready", ["True", "False", "Unknown"])
+def test_a_node_that_is_back_is_untainted_though_a_workload_needs_it(ready: str) -> None:
+    db = StatefulSet(metadata=ObjectMeta(name="db", namespace="shop", uid="db"))
+    world = lost.world(db, lost.db())
+    run(world)
+    world.drop(lost.db())
+    assert run(world, REMOVE) == "moving workloads-ready"
+    world.put(lost.lease(-1))
+    assert run(world, REMOVE) == "checking node-recovered"
+    lost.report(world, ready)
+
+    assert run(world, REMOVE, power.Heartbeat(NOW, 0)) == "untainted taint-removed"
 
 
 def test_no_execute_can_follow_no_schedule() -> None:
@@ -88,7 +110,12 @@ def test_no_execute_can_follow_no_schedule() -> None:
     ("taint", "pod", "of_pod", "of_volume"),
     [
         (UNREACHABLE, lost.db(tolerations=DEFAULT), "at 2024-05-01T12:05:00Z", "by force 6 min"),
-        (UNREACHABLE, lost.db(gone_by=NOW), "stuck until", "unmoor rescue node/a"),
+        (
+            UNREACHABLE,
+            lost.db(gone_by=NOW),
+            "stuck until",
+            "unmoor rescue node/a --cloud simulated",
+        ),
         (TAINT, lost.db(tolerations=DEFAULT), "at 2024-05-01T12:00:00Z", "as soon as"),
         (TAINT, lost.db(tolerations=ALL), "tolerating", "a pod that stays"),
         (TAINT, lost.db(tolerations=ALL, gone_by=NOW), "force deleted", "as soon as"),

@@ -56,6 +56,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 @click.command(
     cls=Command,
     examples=(
+        "unmoor rescue node/worker-1 --fencing exec:/usr/local/bin/power-state",
         "unmoor rescue node/worker-1 --cloud simulated --dry-run",
         "unmoor rescue node/worker-1 --cloud simulated -o json",
         "unmoor rescue node/worker-1 --remove-taint",
@@ -80,7 +81,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 @click.option(
     "--remove-taint",
     is_flag=True,
-    help="Remove the taint, if the pods have moved and the node is Ready again.",
+    help="Remove the taint, if the pods have moved and the node's kubelet is back.",
 )
 @click.option(
     "--timeout",
@@ -137,6 +138,8 @@ async def _run(choice: Choice) -> Rescue:
     def show(news: Check | str) -> None:
         if isinstance(news, str):
             line = f"{'note':<8} {news}"
+        elif news.result == "failed":  # the error that follows says why
+            line = f"{news.result:<8} {news.name}"
         else:
             line = f"{news.result:<8} {news.name:<17} {news.detail}"
         click.echo(line, err=choice.output == "json")

@@ -34,7 +34,8 @@ def annotation(key: str, value: str, name: Callable[[str], str]) -> str:
         error = agent.error and _WITHHELD
         return published.encode(replace(agent, error=error, own_pod=name(agent.own_pod)))
     if record := taint_record.record_of(node):
-        return msgspec.json.encode(replace(record, proof=_WITHHELD, workloads=())).decode()
+        bare = replace(record, proof=_WITHHELD, workloads=(), cluster=name(record.cluster))
+        return msgspec.json.encode(bare).decode()
     return ""
 
 

@@ -65,6 +65,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.ERROR,
         "volumes are detached while mounted, which can corrupt data",
     ),
+    "node-lost": (Severity.WARNING, "its pods may be down, and stateful ones are not replaced"),
     "pods-stuck-on-lost-node": (
         Severity.ERROR,
         "StatefulSet pods are not replaced, and volumes stay attached",

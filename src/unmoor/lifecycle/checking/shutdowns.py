@@ -62,7 +62,7 @@ def _by_workload(cluster: Cluster, rule: str, whys: dict[Key, str], fix: str) ->
 
 
 def outages(cluster: Cluster) -> Iterator[Finding]:
-    """Find Ready nodes with the out-of-service taint, and lost ones with overdue pods."""
+    """Find Ready nodes with the out-of-service taint, and lost ones without it."""
     for node in cluster.view.sorted(NODES):
         if (state := outage.state_of(node)) is None:
             continue
@@ -74,6 +74,8 @@ def outages(cluster: Cluster) -> Iterator[Finding]:
             if stuck := ["/".join(pod.key) for pod in pods if pod.is_stuck(cluster.moment.wall, 0)]:
                 why += f"; terminating past the grace period: {named(stuck, 'pod')}"
                 yield cluster.finding("pods-stuck-on-lost-node", subject, why, state.remedy)
+            else:
+                yield cluster.finding("node-lost", subject, why, state.remedy)
 
 
 def left_over(cluster: Cluster) -> Iterator[Finding]:

@@ -16,12 +16,12 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy.shutdown import taint_record
-from unmoor.policy.shutdown.situation import Situation, outlook, situation_of
+from unmoor.policy.shutdown.situation import Situation, outlook, rescue_command, situation_of
 from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
 
 class State(NamedTuple):
-    """``words`` follow the node's name; ``{node}`` in ``remedy`` stands for that name."""
+    """``words`` follow the node's name; ``state_of`` fills in the fields of ``remedy``."""
 
     outcome: str
     words: str
@@ -37,7 +37,7 @@ NOT_READY = State(
 LOST = State(
     "lost",
     "is not Ready, and its kubelet is silent",
-    "bring the machine back, or power it off and run `unmoor rescue node/{node}`",
+    "bring the machine back, or power it off and run `{rescue}`",
 )
 OUT_OF_SERVICE = State(
     "out-of-service",
@@ -56,8 +56,8 @@ def state_of(node: Node) -> State | None:
     ready = condition_of(node.status.conditions, "Ready")
     if taint_record.taints_of(node):
         state = READY_BUT_TAINTED if node.is_ready else OUT_OF_SERVICE
-        if taint_record.ours(node):
-            remedy = "the controller removes its taint once the node is Ready and its pods are gone"
+        if taint_record.automatic(node):
+            remedy = "the controller removes its taint once the node is back and its pods are gone"
             return state._replace(remedy=remedy)
     elif ready is not None and ready.status == "Unknown":
         state = LOST
@@ -67,7 +67,7 @@ def state_of(node: Node) -> State | None:
         return None
     else:
         state = NOT_READY
-    return state._replace(remedy=state.remedy.format(node=node.name))
+    return state._replace(remedy=state.remedy.format(node=node.name, rescue=rescue_command(node)))
 
 
 def of_node(view: View, moment: Moment, node: Node) -> tuple[Gate, ...]:

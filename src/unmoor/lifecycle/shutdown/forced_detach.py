@@ -16,7 +16,7 @@ from unmoor.model.kinds import ref_of
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.policy.shutdown.situation import is_mounted, situation_of
+from unmoor.policy.shutdown.situation import is_mounted, rescue_command, situation_of
 from unmoor.policy.shutdown.taint_record import taints_of
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -68,7 +68,7 @@ def _pending(node: Node, volume: str) -> Verdict:
             f"volume {volume} is still mounted on node {node.name}, which is not Ready: Kubernetes "
             "detaches it by force 6 minutes after its pod went (unless "
             "disable-force-detach-on-timeout is set), at the risk of data corruption; power the "
-            f"machine off and run `unmoor rescue node/{node.name}`"
+            f"machine off and run `{rescue_command(node)}`"
         ),
         evidence={"volume": volume},
         event="ForcedDetachPending",

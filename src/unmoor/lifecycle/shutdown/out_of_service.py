@@ -6,7 +6,7 @@
 | has our taint, is Ready and clean (or Ready for ``cadence.detachLimit``) | taint removed |
 | has our taint, is not Ready, and its kubelet is back | taint removed: it may keep CNI pods off |
 | has our taint, is not clean, and its machine is on again | taint removed: the proof has lapsed |
-| has a person's taint | never changed; a warning while it is Ready |
+| has a person's or another installation's taint | never changed; a warning while it is Ready |
 | is uncordoned, but its agent claims a cordon | claim removed: the agent may be off (R27) |
 
 Removal does not depend on the setting or on a pause. All state is on the Node.
@@ -24,7 +24,6 @@ from unmoor.lifecycle.effects import Publish, patch_as_seen
 from unmoor.lifecycle.shutdown import marks, tainting
 from unmoor.lifecycle.step import Step, join, spoken
 from unmoor.model import names
-from unmoor.model.base import condition_of
 from unmoor.model.fencing import PowerState
 from unmoor.model.kinds import ref_of
 from unmoor.model.moment import Moment
@@ -32,13 +31,13 @@ from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.taint import Taint
 from unmoor.policy.shutdown import power, taint_record
-from unmoor.policy.shutdown.situation import outlook, situation_of
+from unmoor.policy.shutdown.situation import Situation, outlook, situation_of
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 _REMOVED = {
-    "recovered": "it is Ready, and its old pods and volumes are gone",
+    "recovered": "its kubelet is back, and its old pods and volumes are gone",
     "expired": "it has been Ready for cadence.detachLimit, though old pods or volumes are left",
-    "powered-on": "its machine is powered on again",
+    "powered-on": "its machine is powered on again, and old pods or volumes are left",
 }
 
 
@@ -74,7 +73,7 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
     else:
         known = Memory(node.uid, power.heartbeat(view, node, before.heartbeat, moment))
     step = _decide(view, node, known, moment)
-    if before.removing and taint_record.ours(node) is None:
+    if before.removing and taint_record.ours(view, node) is None:
         step = join(step, spoken(_removed(node, before.removing)))
     effects, told = telling.once(view, step.effects, before.told, moment)
     kept = msgspec.structs.replace(step.memory or known, told=told)
@@ -89,10 +88,10 @@ def _decide(view: View, node: Node, known: Memory, moment: Moment) -> Step[Memor
         # At its next boot the agent would take a person's later cordon for its own.
         body = {"metadata": {"annotations": {names.CORDONED: None}}}
         return Step(effects=(patch_as_seen(node, body, why="the agent's cordon was lifted"),))
-    if (ours := taint_record.ours(node)) is not None:
+    if (ours := taint_record.ours(view, node)) is not None:
         return _with_our_taint(view, node, ours, known, moment)
     if taint_record.taints_of(node):
-        return _report(view, node, moment)
+        return _report(view, node, situation_of(view, node, moment), moment)
     if known.heartbeat is None:
         is_left_over = is_managed and names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
         return Step(effects=(tainting.remove(node, (), "recovered"),) if is_left_over else ())
@@ -106,48 +105,46 @@ def _prove(view: View, node: Node, silent_at: float, moment: Moment) -> Step[Mem
         return Step(wake_at=min(silent_at, moment.after(view.settings.cadence.power_poll_s)))
     asking = tainting.ask(view, node, silent_at, moment)
     reading = power.read(view, node, silent_at, moment)
-    if reading is None or asking.effects:
+    if reading is None:
         return asking
     if reading.state is not PowerState.OFF:
-        return join(asking, spoken(_unproven(node, reading)))
+        return asking if asking.effects else join(asking, spoken(_unproven(node, reading)))
     if held := taint_record.why_held(view, node, moment):
         return join(asking, spoken(_held(node, reading, held)))
+    # Also when the next question is due: behind a long queue, it would be due every time.
     return Step(effects=(tainting.add(view, node, reading, moment, by="controller"),))
 
 
 def _with_our_taint(
     view: View, node: Node, ours: Taint, known: Memory, moment: Moment
 ) -> Step[Memory]:
-    is_clean = situation_of(view, node, moment).is_clean
+    found = situation_of(view, node, moment)
+    is_clean = found.is_clean
     waiting = Step[Memory](wake_at=moment.after(view.settings.cadence.power_poll_s))
     beat, reason = known.heartbeat, ""
     if beat is None:
         assert known.ready_at is not None
         is_expired = moment.mono >= known.ready_at + view.settings.cadence.detach_limit_s
         reason = "recovered" if is_clean else "expired" if is_expired else ""
-    elif moment.mono < beat.silent_at:
-        ready = condition_of(node.status.conditions, "Ready")
-        has_reported = ready is not None and ready.status == "False"
-        reason = "powered-on" if beat.has_renewed and (has_reported or not is_clean) else ""
-    elif not is_clean:
+    elif beat.is_renewing(moment):
+        reason = "recovered" if is_clean else "powered-on"
+    elif moment.mono >= beat.silent_at and not is_clean:
         waiting = tainting.ask(view, node, beat.silent_at, moment)
         reading = power.read(view, node, beat.silent_at, moment)
-        # A stopped machine that is being terminated is "shutting-down", and does not start.
-        is_on = reading is not None and reading.state is PowerState.ON and not reading.is_going
-        reason = "powered-on" if is_on else ""
+        reason = "powered-on" if reading is not None and reading.is_running else ""
     if not reason or view.identity.is_observing:
-        return join(waiting, _report(view, node, moment))
+        return join(waiting, _report(view, node, found, moment))
     removal = tainting.remove(node, (ours,), reason)
     return Step(effects=(removal,), memory=msgspec.structs.replace(known, removing=reason))
 
 
-def _report(view: View, node: Node, moment: Moment) -> Step[Memory]:
+def _report(view: View, node: Node, found: Situation, moment: Moment) -> Step[Memory]:
     """Say where a tainted node stands. Of our own taint, the event does not count pods down."""
-    found = situation_of(view, node, moment)
-    record = taint_record.record_of(node) if taint_record.ours(node) else None
+    record = taint_record.record_of(node) if taint_record.automatic(node) else None
     again_at = moment.after(view.settings.cadence.event_dedupe_s)
     if node.is_ready:
-        return spoken(_ready_but_tainted(node, is_ours=record is not None), wake_at=again_at)
+        is_ours = taint_record.ours(view, node) is not None
+        return spoken(_ready_but_tainted(node, is_ours=is_ours), wake_at=again_at)
     why = record.proof if record else "; ".join(("a person set the taint", *outlook(found)))
     verdict = Verdict(
         subject=ref_of(node),

@@ -1,7 +1,8 @@
 """The manual procedure for a node that is shut down, as checks in order (004:232-238, 264-267).
 
 Before the taint: the node is not Ready, its kubelet is silent, its machine is powered off. Before
-its removal: the pods are gone, the volumes detached, the workloads ready, the node Ready again.
+its removal: the pods are gone, the volumes detached, and the kubelet is back. Neither the node
+nor its workloads need be ready for that: the taint itself may be what they wait for.
 Where it stands is read off the cluster, so it can be interrupted and run again at any point.
 
 Must not: offer a way around a check.
@@ -24,6 +25,9 @@ from unmoor.model.snapshot import View
 from unmoor.model.taint import NO_EXECUTE
 from unmoor.policy.shutdown import power, taint_record
 from unmoor.policy.shutdown.situation import Situation, named, outlook, situation_of
+
+_RENEWS = "the kubelet renews its Lease, so the machine is running"
+_RECENT = f"its Lease was renewed less than {power.LEASE_DURATION_S:g} s ago"
 
 
 class State(StrEnum):
@@ -87,11 +91,9 @@ def _before_taint(
         return Progress(State.REFUSED, (Check("node-not-ready", "failed", why),))
     checks = [Check("node-not-ready", "ok", "the node is not Ready")]
     if beat.has_renewed:
-        why = "the kubelet renews its Lease, so the machine is running"
-        return Progress(State.REFUSED, (*checks, Check("kubelet-silent", "failed", why)))
+        return Progress(State.REFUSED, (*checks, Check("kubelet-silent", "failed", _RENEWS)))
     if moment.mono < beat.silent_at:
-        why = f"its Lease was renewed less than {power.LEASE_DURATION_S:g} s ago"
-        return Progress(State.CHECKING, (*checks, Check("kubelet-silent", "waiting", why)))
+        return Progress(State.CHECKING, (*checks, Check("kubelet-silent", "waiting", _RECENT)))
     checks.append(Check("kubelet-silent", "ok", "its Lease is not being renewed"))
     reading = power.read(view, node, beat.silent_at, moment)
     asking = tainting.ask(view, node, beat.silent_at, moment).effects
@@ -112,33 +114,50 @@ def _after_taint(
     view: View, node: Node, request: Request, beat: power.Heartbeat, moment: Moment
 ) -> Progress:
     taints, found = taint_record.taints_of(node), situation_of(view, node, moment)
-    checks = (Check("tainted", "ok", ", ".join(map(str, taints))), *_moved(view, node, found))
-    asking: tuple[AnyEffect, ...] = ()
-    if not node.is_ready and not found.is_clean and moment.mono >= beat.silent_at:
-        asking = tainting.ask(view, node, beat.silent_at, moment).effects
-        reading = power.read(view, node, beat.silent_at, moment)
-        if reading is not None and reading.state is PowerState.ON and not reading.is_going:
-            why = (
-                f"{reading.detail} while the node is tainted, which can corrupt data: power it "
-                f"off, or run `kubectl taint node {node.name} {taints[0].key}-`"
-            )
-            return Progress(State.REFUSED, (*checks, Check("powered-off", "failed", why)))
+    is_back = node.is_ready or beat.is_renewing(moment)
+    tainted = Check("tainted", "ok", ", ".join(map(str, taints)))
+    checks = (tainted, *_moved(view, node, found, is_back=is_back))
+    moving = Progress(State.MOVING, checks, (), outlook(found))
+    if not found.is_clean:
+        return moving if node.is_ready else _while_off(view, node, moving, beat, moment)
+    if is_back:
+        why = "the node is Ready" if node.is_ready else f"{_RENEWS}; the node is not Ready yet"
+        checks += (Check("node-recovered", "ok", why),)
+        if not request.removes_taint:
+            return Progress(State.RECOVERED, checks)
+        return Progress(State.UNTAINTING, checks, (tainting.remove(node, taints, "recovered"),))
+    if moment.mono < beat.silent_at:
+        return Progress(State.CHECKING, (*checks, Check("node-recovered", "waiting", _RECENT)))
     if checks[-1].result != "ok":
-        return Progress(State.MOVING, checks, asking, outlook(found))
-    if not node.is_ready:
-        why = "the node is not Ready, so the taint stays"
-        if request.removes_taint:
-            return Progress(State.REFUSED, (*checks, Check("node-recovered", "failed", why)))
-        return Progress(
-            State.MOVED, (*checks, Check("node-recovered", "waiting", why)), (), outlook(found)
-        )
-    checks += (Check("node-recovered", "ok", "the node is Ready"),)
-    if not request.removes_taint:
-        return Progress(State.RECOVERED, checks)
-    return Progress(State.UNTAINTING, checks, (tainting.remove(node, taints, "recovered"),))
+        return moving
+    why = "the node is not Ready and its kubelet is silent, so the taint stays"
+    last = Check("node-recovered", "failed" if request.removes_taint else "waiting", why)
+    state = State.REFUSED if request.removes_taint else State.MOVED
+    return Progress(state, (*checks, last), (), moving.notes)
 
 
-def _moved(view: View, node: Node, found: Situation) -> list[Check]:
+def _while_off(
+    view: View, node: Node, moving: Progress, beat: power.Heartbeat, moment: Moment
+) -> Progress:
+    """Go on unless the machine runs. Unlike "off", "on" counts before the kubelet is silent."""
+    evidence = _RENEWS
+    if not beat.is_renewing(moment):
+        since = beat.silent_at - power.LEASE_DURATION_S
+        asking = tainting.ask(view, node, since, moment).effects
+        reading = power.read(view, node, since, moment)
+        if reading is None:
+            return Progress(State.CHECKING, moving.checks, asking)
+        if not reading.is_running:
+            return msgspec.structs.replace(moving, effects=asking)
+        evidence = reading.detail
+    why = (
+        f"{evidence} while the node is tainted, which can corrupt data: power it off, or run "
+        f"`kubectl taint node {node.name} {taint_record.TAINT.key}-`"
+    )
+    return Progress(State.REFUSED, (*moving.checks, Check("powered-off", "failed", why)))
+
+
+def _moved(view: View, node: Node, found: Situation, *, is_back: bool) -> list[Check]:
     """The checks that the pods have moved, up to the first that does not hold."""
     record = taint_record.record_of(node)
     workloads = [
@@ -149,9 +168,11 @@ def _moved(view: View, node: Node, found: Situation) -> list[Check]:
     short = tuple(
         "/".join(one.key)
         for one in workloads
-        if one is not None and one.status.ready_replicas < (one.spec.replicas or 0)
+        if one is not None and one.status.ready_replicas < one.spec.desired
     )
     ready = "all replicas are ready" if record else "not checked: the taint was set by hand"
+    if short and is_back:
+        short, ready = (), f"not waited for: {named(short, 'workload')} may need this node"
     checks = []
     for name, left, noun, done in (
         ("pods-gone", found.pods_left, "pod", "no pod is left to delete"),

@@ -1,7 +1,7 @@
 """The effects that the controller and ``unmoor rescue`` share: ask for proof, taint, untaint.
 
 Taint and record are written in one patch, on the version of the Node that was judged: a kubelet
-that has reported since makes it fail.
+that has reported since makes it fail. The patch expires with its proof.
 
 Must not: decide when.
 """
@@ -69,11 +69,12 @@ def add(
         if (owner := pod.metadata.controller) is not None and owner.kind in WORKLOAD_KINDS
         if "/".join(pod.key) in leaving
     }
-    record = msgspec.json.encode(Record(by, at, proof.detail, tuple(sorted(workloads)))).decode()
+    record = Record(by, at, proof.detail, tuple(sorted(workloads)), view.identity.cluster)
     taint = msgspec.structs.replace(TAINT, effect=effect, time_added=at)
     fact = Fact("out_of_service_taints_added_total", {"proof": proof.source})
-    body = _body((*node.spec.taints, taint), record)
-    return patch_as_seen(node, body, why=proof.detail, facts=(fact,))
+    body = _body((*node.spec.taints, taint), msgspec.json.encode(record).decode())
+    patch = patch_as_seen(node, body, why=proof.detail, facts=(fact,))
+    return msgspec.structs.replace(patch, expires_at=proof.expires_at)
 
 
 def remove(node: Node, taints: Collection[Taint], reason: str) -> Patch:

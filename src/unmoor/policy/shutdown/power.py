@@ -39,17 +39,28 @@ class Heartbeat(msgspec.Struct, frozen=True):
     silent_at: float
     has_renewed: bool = False
 
+    def is_renewing(self, moment: Moment) -> bool:
+        """True when the kubelet was seen to run, and has not fallen silent since."""
+        return self.has_renewed and moment.mono < self.silent_at
+
 
 class Reading(msgspec.Struct, frozen=True):
     """The power state, a clause that says how it is known, and "cloud", "fencing" or "".
 
     ``is_going``: the machine is being terminated, so it does not start again.
+    ``expires_at``: until when "off" is proof (monotonic).
     """
 
     state: PowerState
     detail: str
     source: str = ""
     is_going: bool = False
+    expires_at: float = 0.0
+
+    @property
+    def is_running(self) -> bool:
+        """True when it is on. A stopped machine that is being terminated only seems to be."""
+        return self.state is PowerState.ON and not self.is_going
 
 
 def heartbeat(view: View, node: Node, before: Heartbeat | None, moment: Moment) -> Heartbeat:
@@ -93,7 +104,7 @@ def read(view: View, node: Node, since: float, moment: Moment) -> Reading | None
         if one.state is PowerState.OFF and moment.mono - answer.asked_at > most_s:
             stale = f"{one.detail}, but was asked over {most_s:g} s ago (cadence.powerProof)"
             one = Reading(PowerState.UNKNOWN, stale)
-        readings.append(one)
+        readings.append(msgspec.structs.replace(one, expires_at=answer.asked_at + most_s))
     for state in (PowerState.ON, PowerState.OFF):
         for one in readings:
             if one.state is state:

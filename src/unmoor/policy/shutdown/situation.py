@@ -15,6 +15,7 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.engine.volumes import claims_of
+from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.kinds import VOLUMES
 from unmoor.model.moment import FIRST, Moment, later, rfc3339
 from unmoor.model.node import Node
@@ -23,6 +24,7 @@ from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment
 from unmoor.model.taint import NO_EXECUTE, Taint, tolerates
 from unmoor.model.wording import counted
+from unmoor.policy.ownership import scheme_of
 from unmoor.policy.shutdown.attach_detach import attachable
 from unmoor.policy.shutdown.taint_record import TAINT, taints_of
 
@@ -63,6 +65,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     """One node. ``effects``: of its out-of-service taints. No finished or static pod is listed."""
 
     node: str
+    rescue_command: str
     is_ready: bool
     effects: tuple[str, ...]
     pods: tuple[HeldPod, ...]
@@ -100,6 +103,7 @@ def situation_of(view: View, node: Node, moment: Moment) -> Situation:
     )
     return Situation(
         node=node.name,
+        rescue_command=rescue_command(node),
         is_ready=node.is_ready,
         effects=effects,
         pods=(*(held for _, held in pods), *unreadable),
@@ -112,6 +116,13 @@ def outlook(found: Situation) -> tuple[str, ...]:
     if found.is_ready and not found.effects:
         return ()
     return (*_about_pods(found), *_about_volumes(found))
+
+
+def rescue_command(node: Node) -> str:
+    """Return the command that taints this node, with a source of proof that suits it."""
+    is_simulated = scheme_of(node.provider_id) == SIMULATED_SCHEME
+    source = "--cloud simulated" if is_simulated else "--fencing exec:PROGRAM"
+    return f"unmoor rescue node/{node.name} {source}"
 
 
 def is_mounted(view: View, node: Node, volume: str) -> bool:
@@ -219,5 +230,5 @@ def _fate(found: Situation, volume: HeldVolume) -> str:
     return (
         "detached by force 6 minutes after the pod is gone, which can corrupt data if the machine "
         "still runs; with disable-force-detach-on-timeout, only by the out-of-service taint "
-        f"(`unmoor rescue node/{found.node}`)"
+        f"(`{found.rescue_command}`)"
     )

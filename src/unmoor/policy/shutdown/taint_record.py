@@ -1,8 +1,8 @@
 """Whose out-of-service taint is it, and may the controller set one? (R75)
 
 Our taint has the documented value, so that tolerations match it. What makes it ours is an
-annotation, written in the same patch, that repeats its ``timeAdded``. A taint that a person sets
-in its place has another time, or none.
+annotation, written in the same patch, that names our cluster and repeats its ``timeAdded``. A taint
+that a person sets in its place has another time, or none.
 
 Must not: take a taint for ours when in doubt.
 """
@@ -29,12 +29,14 @@ class Record(msgspec.Struct, frozen=True):
     """Who set the taint, when, and on which proof.
 
     ``workloads``: (kind, namespace, name) of the ReplicaSets and StatefulSets that had pods there.
+    ``cluster``: the controller's cluster name, which tells installations apart.
     """
 
     by: Literal["controller", "rescue"]
     at: datetime
     proof: str
     workloads: tuple[tuple[str, str, str], ...] = ()
+    cluster: str = ""
 
 
 def taints_of(node: Node) -> tuple[Taint, ...]:
@@ -51,8 +53,14 @@ def record_of(node: Node) -> Record | None:
         return None
 
 
-def ours(node: Node) -> Taint | None:
-    """Return the taint that the controller has set. That of ``unmoor rescue`` is a person's."""
+def ours(view: View, node: Node) -> Taint | None:
+    """Return the taint that this installation's controller has set."""
+    record, cluster = record_of(node), view.identity.cluster
+    return automatic(node) if record and cluster and record.cluster == cluster else None
+
+
+def automatic(node: Node) -> Taint | None:
+    """Return the taint that any controller has set. That of ``unmoor rescue`` is a person's."""
     record = record_of(node)
     if record is None or record.by != "controller":
         return None
