@@ -18,7 +18,13 @@ from typing import TypeAlias, TypeVar
 
 import msgspec
 
-from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest, OfferingName
+from unmoor.model.instance import (
+    CloudInstance,
+    InstanceState,
+    InstanceType,
+    LaunchRequest,
+    OfferingName,
+)
 from unmoor.model.kinds import Resource
 from unmoor.model.names import INSTANCE_TYPE
 from unmoor.model.selection import Selection, Wish
@@ -212,6 +218,8 @@ class FaultyCloud:
         self._cloud = cloud
         self.faults = faults
         self._weather = _Weather(dice, clock)
+        self.is_silent_when_stopped = False
+        """Reading a stopped instance fails, as in a zone that is down; also after ``calm``."""
         self._as_listed: dict[str, tuple[float, CloudInstance | None]] = {}
 
     @property
@@ -266,7 +274,10 @@ class FaultyCloud:
 
     async def get(self, provider_id: str) -> CloudInstance:
         """Get."""
-        return await self._through(lambda: self._cloud.get(provider_id))
+        found = await self._through(lambda: self._cloud.get(provider_id))
+        if self.is_silent_when_stopped and found.state is InstanceState.STOPPED:
+            raise Unreachable("its zone does not answer (injected)")
+        return found
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
         """List; what was launched or terminated lately may show as it was before."""

@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.cadence import Cadence
 from unmoor.model.kinds import NODES, Resource
@@ -19,7 +20,6 @@ from unmoor.sim import truth as true
 from unmoor.sim.allowances import Allowances
 from unmoor.sim.apiserver.storage import Entry
 from unmoor.sim.checkers import Checkers, cordon_of_a_person_stays
-from unmoor.sim.faults import ApiFaults
 from unmoor.sim.shutdowns.draws import AUTOMATION, KEPT_PODS
 from unmoor.sim.shutdowns.truth import MachineTruth, has_containers, is_true, phase, status, taints
 from unmoor.sim.truth import Truth
@@ -28,8 +28,8 @@ from unmoor.sim.witness import Act, Witness
 AGENT = "agent of "
 """With its node's name, what the witness calls an agent."""
 FORCE_DETACH_S = 360.0
-PROOF_S = Cadence().power_proof_s + ApiFaults().slow_s[1]
-"""The oldest proof, and the slowest request: no lock spans cloud and API (ADR 0025)."""
+PROOF_S = Cadence().power_proof_s
+"""The oldest proof: no lock spans cloud and API (ADR 0025)."""
 SHUTDOWN_MESSAGES = ("imminent node shutdown.", "the node is shutting down.")
 
 
@@ -87,6 +87,8 @@ class ShutdownCheckers(Checkers):
             return
         on_s = self.truth.time_s() - self.machines.off_until.get(true.name(new), -math.inf)
         self.count("tainted" if on_s < 0 else "tainted after power-on")
+        if "fencing" in true.marks_of(new).get(names.OUT_OF_SERVICE_RECORD, ""):
+            self.count("tainted on proof from fencing")
         if self._settings[AUTOMATION] != "true":
             yield f"{AUTOMATION} is off"
         if on_s > PROOF_S:

@@ -45,9 +45,13 @@ OUTAGES = (
     "manual taint",
     "manual untaint",
     "manual force deletion",
+    "fencing failed",
+    "fencing unknown",
+    "power-on during the proof",
 )
 OUTCOMES = (
     "tainted",
+    "tainted on proof from fencing",
     "tainted after power-on",
     "untainted when Ready",
     "untainted before Ready",
@@ -88,6 +92,16 @@ def draw(seed: int, types: Sequence[str]) -> Draw:
         pause_s=dice.choice((150.0, 400.0)),
         demands=Demands(),
     )
+
+
+def has_fencing(seed: int) -> bool:
+    """True for every other world."""
+    return seed % 2 == 1
+
+
+def needs_fencing(seed: int) -> bool:
+    """True for half of those with a plug-in: the cloud does not answer for stopped machines."""
+    return seed % 4 == 1
 
 
 def classes() -> Iterator[Manifest]:

@@ -20,6 +20,7 @@ from unmoor.sim import truth as true
 from unmoor.sim.mischief import Crew
 from unmoor.sim.person import ref_of
 from unmoor.sim.shutdowns.checkers import FORCE_DETACH_S, ShutdownCheckers
+from unmoor.sim.shutdowns.fencing import FaultyFencing
 from unmoor.sim.shutdowns.managers import UNHEARD_S, Manager
 from unmoor.sim.shutdowns.truth import is_true, taints
 
@@ -37,6 +38,7 @@ class Outages:
         self.log: list[tuple[float, str, str]] = []
         self.overridden: set[str] = set()
         """Nodes whose out-of-service taint a person has set or removed."""
+        self.fencing = FaultyFencing(crew, self._power_on)
         self._crew, self._world = crew, crew.world
         self._checkers, self._truth = checkers, checkers.truth
         self._dice = Random(f"outages/{crew.draw.seed}")
@@ -63,7 +65,8 @@ class Outages:
                     self._start(dice.choices(outages, weights)[0](name))
 
     def calm(self) -> None:
-        """End partitions and the agents' API faults. Machines that are off stay off."""
+        """End partitions and the faults of agents and fencing. Machines that are off stay off."""
+        self.fencing.is_calm = True
         for name, manager in self.managers.items():
             manager.api.calm()
             self._connect(name)

@@ -64,6 +64,10 @@ class _ShutdownRun(Run):
         return self._rules
 
     async def _raise_cluster(self) -> None:
+        if draws.has_fencing(self._draw.seed):
+            for member in self._crew.members:
+                member.process.fencing = self._outages.fencing
+                member.cloud.is_silent_when_stopped = draws.needs_fencing(self._draw.seed)
         await self._people.apply(*draws.classes())
         await super()._raise_cluster()
 
