@@ -45,6 +45,13 @@ BUGS = {
         "stateful-pods-leave-dead-nodes",
         8,
     ),
+    "any answer of fencing is off": Bug(
+        "policy/shutdown/power.py",
+        "answer.result or PowerState.UNKNOWN",
+        "PowerState.OFF",
+        "a-taint-needs-proof",
+        5,
+    ),
     "every taint is ours": Bug(
         "lifecycle/shutdown/out_of_service.py",
         "(ours := taint_record.ours(view, node))",
@@ -71,7 +78,7 @@ BUGS = {
         "if isinstance(link.stage, Watching):",
         "if False:",
         "the-lock-is-held-again",
-        5,
+        14,
     ),
     "pod GC needs no taint": Bug(
         "policy/shutdown/controller_manager.py",
