@@ -217,6 +217,13 @@ async def test_the_kubelets_own_manager_is_noticed(machine: Machine) -> None:
     await machine.logged("two shutdown managers are active")
 
 
+async def test_an_agent_that_gives_way_to_the_kubelet_removes_its_marks(machine: Machine) -> None:
+    await ApiNode(machine.api, SystemClock(), "a", log=print).announce()
+    await machine.rig.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
+
+    assert (await machine.run(), await machine.is_unmarked()) == ((1, ""), True)
+
+
 async def test_without_periods_no_lock_is_taken(machine: Machine) -> None:
     await machine.start("--shutdown-grace-period=0", "--shutdown-grace-period-critical-pods=0")
 

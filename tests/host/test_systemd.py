@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from unmoor.host.drop_ins import INFINITY_S
 from unmoor.host.systemd import STATUS_LIMIT_CHARS, Notifier
 from unmoor.sim import virtual
 
@@ -36,6 +37,14 @@ def test_states_arrive_as_systemd_reads_them(manager: tuple[socket.socket, str])
     assert listening.recv(4096) == b"WATCHDOG=1"
     assert notifier.stopping()
     assert listening.recv(4096) == b"STOPPING=1"
+
+
+def test_an_endless_timeout_fits_into_64_bits(manager: tuple[socket.socket, str]) -> None:
+    listening, address = manager
+
+    Notifier({"NOTIFY_SOCKET": address}).extend_timeout(INFINITY_S + 15)
+
+    assert int(listening.recv(4096).removeprefix(b"EXTEND_TIMEOUT_USEC=")) < 2**64
 
 
 def test_a_status_is_cut_to_what_can_be_shown(manager: tuple[socket.socket, str]) -> None:

@@ -14,8 +14,9 @@ from tests.lifecycle.test_explaining import DONE, ONLY_THERE, TIMED, WEB, A, ann
 from tests.policy.underused import SMALL, consolidated, look, node, pod
 from unmoor.lifecycle.checking import rules
 from unmoor.lifecycle.checking.finding import RULES, Finding
+from unmoor.lifecycle.shutdown import marks
 from unmoor.model import kinds, names
-from unmoor.model.base import without_nulls
+from unmoor.model.base import Condition, without_nulls
 from unmoor.model.disruption import Replacement
 from unmoor.model.taint import Taint
 from unmoor.model.workload import DaemonSet
@@ -79,6 +80,12 @@ def unmanaged(ready: str, *taints: Taint) -> Any:
     return changed(bare, status__conditions=(condition("Ready", ready),), spec__taints=taints)
 
 
+def marked(ago_s: int, ready: str = "True") -> Any:
+    said = Condition(type=marks.CONDITION, status="True", last_transition_time=at(-ago_s))
+    tainted = unmanaged(ready, marks.TAINT)
+    return changed(tainted, status__conditions=(*tainted.status.conditions, said))
+
+
 def failed(count: int, message: str = TERMINATED_MESSAGE) -> Any:
     pods = (pod(f"web-{n}", "a") for n in range(count))
     return tuple(changed(one, status__phase="Failed", status__message=message) for one in pods)
@@ -132,6 +139,8 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     ("shutdown-csi-order", with_agent(), database(1000), database(2_000_000_000)),
     ("shutdown-pods-left", A, failed(6), failed(5)),
     ("shutdown-pods-left", A, failed(6), failed(6, "out of memory")),
+    ("shutdown-marks-left", (), marked(1000), marked(800)),
+    ("shutdown-marks-left", (), marked(1000), marked(1000, "False")),
     ("ready-but-out-of-service", (), unmanaged("True", TAINT), unmanaged("Unknown", TAINT)),
     ("pods-stuck-on-lost-node", OVERDUE, unmanaged("Unknown"), unmanaged("Unknown", TAINT)),
     ("node-lost", WEB, unmanaged("Unknown"), unmanaged("False")),

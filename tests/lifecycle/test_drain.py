@@ -106,6 +106,16 @@ def test_a_cordon_of_a_person_is_not_claimed() -> None:
     assert world.done(Patch) == []
 
 
+@pytest.mark.parametrize("is_cordoned", [True, False])
+def test_a_drain_takes_over_the_cordon_of_a_shutdown(*, is_cordoned: bool) -> None:
+    """Or the agent would uncordon the drained node at its next start."""
+    world = World(node(is_cordoned=is_cordoned, annotations={names.CORDONED: names.SHUTDOWN_CLAIM}))
+    world.run(by_person(), for_s=40)
+
+    claims = [one.body["metadata"].get("annotations") for one in world.done(Patch)]
+    assert claims == [{names.CORDONED: None}]
+
+
 def test_a_bad_deadline_is_told_and_ignored() -> None:
     world = World(
         node(deleted_at=builders.NOW, annotations={names.DRAIN_DEADLINE: "soon"}),

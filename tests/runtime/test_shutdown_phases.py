@@ -14,7 +14,7 @@ from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.model.base import Condition
 from unmoor.model.pod import Pod
 from unmoor.model.taint import Toleration
-from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Config
+from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Bucket, Config
 from unmoor.sim.virtual import EPOCH
 
 UNMOUNT = "Failed while waiting for all the volumes belonging to Pods in this group to unmount"
@@ -329,3 +329,25 @@ async def test_an_exit_after_a_cancel_waits_for_the_marks_to_go(fault: str, exit
         await exiting
 
         assert (rig.clock.now().mono, rig.node.is_announced) == (exit_at, bool(fault))
+
+
+@in_virtual_time
+async def test_a_late_pod_waits_for_its_phase_when_a_priority_is_listed_twice() -> None:
+    config = Config(by_priority=(Bucket(0, 5), Bucket(0, 5), Bucket(9, 5)))
+    async with Rig(config, [pod("a", 0), pod("b", 1)]).running() as rig:
+        await rig.signal(0.5)
+        rig.driver.pod_bound(pod("late", 9))
+        await rig.wait(60)
+
+        assert rig.kills == [(0, "a", 5), (1, "b", 5), (2, "late", 5)]
+
+
+@in_virtual_time
+async def test_a_late_pod_after_the_last_phase_gets_the_time_that_is_left() -> None:
+    async with Rig().running() as rig:
+        rig.node.write_s, rig.node.stop_s["web"] = 3, 20
+        await rig.signal(22)
+        rig.driver.pod_bound(pod("late"))
+        await rig.wait(60)
+
+        assert rig.kills[2:] == [(22, "late", 8)]

@@ -94,6 +94,16 @@ async def test_rst_3_a_first_start_is_given_up_and_the_node_runs_on() -> None:
 
 
 @in_virtual_time
+async def test_an_exit_after_a_failed_start_waits_for_the_marks_to_go() -> None:
+    async with Rig().running() as rig:
+        rig.faults, rig.node.is_announced = {"connect": "error", ("withdraw", 1): "error"}, True
+        await rig.driver.started()
+        await rig.driver.prepare_exit()
+
+        assert not rig.node.is_announced
+
+
+@in_virtual_time
 async def test_en_4_an_inactive_manager_never_connects() -> None:
     rig = await Rig(Config()).shut_down()
 

@@ -17,6 +17,8 @@ from unmoor.runtime.ports import Clock
 
 STATUS_LIMIT_CHARS = 500
 """What ``systemctl status`` can show on a line or two."""
+TIMEOUT_LIMIT_US = 2**63
+"""systemd reads 64 bits, which logind's "infinity" fills by itself."""
 
 
 class Notifier:
@@ -45,7 +47,7 @@ class Notifier:
 
     def extend_timeout(self, more_s: float) -> bool:
         """Ask not to be killed for a slow start or stop within the next ``more_s`` seconds."""
-        return self._send(f"EXTEND_TIMEOUT_USEC={int(more_s * 1e6)}")
+        return self._send(f"EXTEND_TIMEOUT_USEC={min(int(more_s * 1e6), TIMEOUT_LIMIT_US)}")
 
     def status(self, text: str) -> bool:
         """Say in one line what we are doing."""

@@ -104,7 +104,8 @@ class Progress(msgspec.Struct, frozen=True):
 
 def phase_of(view: View, node: Node, order: Order, memory: Memory, moment: Moment) -> Phase:
     """Read the phase off the world."""
-    if not node.is_cordoned or missing_labels(node, order):
+    takes_over = order.method is Method.DRAIN and node.has_shutdown_claim
+    if not node.is_cordoned or takes_over or missing_labels(node, order):
         return Cordoning()  # 001: cordon the node to prevent pods from scheduling to it
     cadence = view.settings.cadence
     cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono

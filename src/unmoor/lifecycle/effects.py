@@ -181,13 +181,16 @@ def cordon(
     """Mark a node unschedulable, with the command's name and any labels in the same patch.
 
     A cordon that is there already is somebody else's and is not claimed (R27). Ours is, by an
-    annotation with the command's name, or with ``claim``; with neither it is a person's.
+    annotation with the command's name, or with ``claim``; with neither it is a person's, and
+    the agent loses its claim (R72).
     """
-    annotations: dict[str, str] = {}
+    annotations: dict[str, str | None] = {}
     if disruption:
         annotations[names.DISRUPTION] = disruption
     if not node.is_cordoned and (disruption or claim):
         annotations[names.CORDONED] = disruption or claim
+    elif node.has_shutdown_claim and not (disruption or claim):
+        annotations[names.CORDONED] = None
     metadata: dict[str, Any] = {}
     if annotations:
         metadata["annotations"] = annotations

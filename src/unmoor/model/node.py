@@ -85,6 +85,11 @@ class Node(Object):
         return any(one.key == names.SHUTTING_DOWN for one in self.spec.taints)
 
     @property
+    def has_shutdown_claim(self) -> bool:
+        """Its agent claims the cordon, and will remove it after a cancel or a boot."""
+        return self.metadata.annotations.get(names.CORDONED) == names.SHUTDOWN_CLAIM
+
+    @property
     def is_cordoned_by_us(self) -> bool:
         """Its cordon came with its deletion, or with the command whose name it bears (R27).
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -50,11 +49,10 @@ class ApiNode:
         self._recorder = EventRecorder(api, clock, component="unmoor-agent", instance=name)
         self._store = Store()
         self._store.subscribe(self._changed)
-        self._node_changed = asyncio.Event()
+        self._node_changed, self._any_changed = asyncio.Event(), asyncio.Event()
         self._stopping: dict[str, asyncio.Event] = {}
         self._permits = asyncio.Semaphore(deletion.PODS_AT_ONCE)
-        self._undeleted: dict[str, Pod] = {}
-        """By uid: pods that may have been given the reason, and are not known to be deleted."""
+        self._killing: set[str] = set()
         self._volumes_kept = 0
         self.synced = asyncio.Event()
         """Set once the node and its pods have been listed."""
@@ -78,6 +76,7 @@ class ApiNode:
                 self._log(Log("warning", "The node does not exist", f"{self._name}: {remedy}"))
             await driver.until(lambda state: not state.is_starting or bool(state.link.error))
             tasks.create_task(self._maintain(driver))
+            tasks.create_task(self._report_marks(driver))
             while True:
                 await self._until_settings_change(driver)
                 self._node_changed.set()
@@ -104,9 +103,8 @@ class ApiNode:
     async def withdraw(self) -> None:
         """Remove what ``announce`` wrote, and the reason from pods that stay. Raises PortError."""
         await self._converge(marks.withdraw)
-        for pod in list(self._undeleted.values()):
+        for pod in filter(self._has_stale_reason, self._store.pods_on(self._name)):
             await self._clear_reason(pod)
-            self._undeleted.pop(pod.uid, None)
 
     async def uninstall(self) -> None:
         """Remove all that an agent writes to its Node. Raises PortError."""
@@ -128,8 +126,11 @@ class ApiNode:
 
     async def mounted(self, pods: Sequence[Pod]) -> Mounts:
         """A pod's volumes count as mounted until its kubelet has confirmed the deletion."""
-        held = (pod for pod in pods if self._held(pod) is not None)
-        return {pod.uid: [volume.name for volume in pod.spec.volumes] for pod in held}
+        return {
+            held.uid: [volume.name for volume in held.spec.volumes]
+            for held in map(self._held, pods)
+            if held is not None and (held.is_deleting or not held.is_terminal)
+        }
 
     async def flush(self) -> None:
         """Send the events, and wait for the kubelet to report the pods' volumes as unmounted.
@@ -142,13 +143,18 @@ class ApiNode:
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Record the reason, delete the pod, and wait until it has stopped. Raises ApiError."""
+        if (held := self._held(pod)) is not None and held.is_terminal:
+            return  # it has ended by itself during an earlier phase
         timing, request = deletion.begin(pod, grace_s, self._clock.now()), None
+        self._killing.add(pod.uid)
         try:
             async with self._permits:
                 request = asyncio.create_task(self._delete(pod, timing))
                 await asyncio.wait([request], timeout=deletion.TURN_S)
             await request
         finally:
+            self._killing.discard(pod.uid)
+            self._any_changed.set()
             if request is not None:
                 request.cancel()
         while (held := self._held(pod)) is not None and not held.is_terminal:
@@ -158,14 +164,12 @@ class ApiNode:
         ref = ref_of(pod)
 
         def delete() -> Awaitable[JSON]:
-            left_s = timing.grace_left_s(self._clock.now())
-            return self._api.delete(ref, DeleteOptions(uid=pod.uid, grace_s=left_s))
+            grace_s = timing.requested_s(self._held(pod) or pod, self._clock.now())
+            return self._api.delete(ref, DeleteOptions(uid=pod.uid, grace_s=grace_s))
 
-        self._undeleted[pod.uid] = pod
         await self._record_reason(pod, timing.reason_until)
         try:
             await self._retried(pod, delete)
-            self._undeleted.pop(pod.uid, None)
         except ApiError as error:
             if error.is_absence_of(ref):
                 self._store.forget(PODS.kind, pod.key, pod.uid)
@@ -185,11 +189,14 @@ class ApiNode:
                 why = str(error) or "no answer in time"
                 self._log(Log("warning", "Failed to record why a pod ends", f"{ref}: {why}"))
 
+    def _has_stale_reason(self, pod: Pod) -> bool:
+        is_ending = pod.is_deleting or pod.uid in self._killing
+        return status.is_disrupted(pod) and self._is_active(pod) and not is_ending
+
     async def _clear_reason(self, pod: Pod) -> None:
-        held, ref = self._held(pod), ref_of(pod)
-        if held is None or held.is_deleting or held.is_terminal:
-            return
-        body = status.undisrupted() | {"metadata": {"uid": pod.uid}}
+        """Only if the pod is as last seen: its deletion may have arrived since."""
+        ref, seen = ref_of(pod), {"uid": pod.uid, "resourceVersion": pod.metadata.resource_version}
+        body = status.undisrupted() | {"metadata": seen}
         try:
             await self._api.patch(ref, body, how="strategic", subresource="status")
         except ApiError as error:
@@ -199,13 +206,16 @@ class ApiNode:
 
     async def _retried(self, pod: Pod, request: Callable[[], Awaitable[JSON]]) -> JSON:
         """Repeat a request until it succeeds or is refused; the caller bounds the time."""
-        retries = 0
+        retries, limit_s = 0, CALL_LIMIT_S
         while True:
             retry_after_s = None
             try:
-                with suppress(Unreachable, TimeoutError):
-                    async with asyncio.timeout(CALL_LIMIT_S):
-                        return await request()
+                async with asyncio.timeout(limit_s):
+                    return await request()
+            except Unreachable:
+                pass
+            except TimeoutError:
+                limit_s = deletion.SLOW_LIMIT_S
             except ApiError as error:
                 if not deletion.is_retried(error.code) or self._held(pod) is None:
                     raise
@@ -224,6 +234,7 @@ class ApiNode:
         return now
 
     def _changed(self, kind: str, old: Any | None, _new: Any | None) -> None:
+        self._any_changed.set()
         if kind == NODES.kind:
             self._node_changed.set()
         elif old is not None and old.uid in self._stopping:
@@ -232,6 +243,21 @@ class ApiNode:
     def _report_bound(self, driver: ShutdownDriver, _kind: str, old: Any, new: Any) -> None:
         if isinstance(new, Pod) and (old is None or old.uid != new.uid) and self._is_active(new):
             driver.pod_bound(new)
+
+    async def _report_marks(self, driver: ShutdownDriver) -> None:
+        """An abandoned write may arrive after the withdrawal, and so may the list of pods."""
+        reports = 0
+        while True:
+            await driver.until(lambda state: state.marks.written is False)
+            self._any_changed.clear()
+            node, pods = self._store.node(self._name), self._store.pods_on(self._name)
+            if (node and marks.withdraw(node)) or any(map(self._has_stale_reason, pods)):
+                driver.marks_seen()
+                await self._clock.sleep(marks.maintenance_pause_s(reports))
+                reports += 1
+            else:
+                reports = 0
+                await self._any_changed.wait()
 
     def _report(self, resource: Resource[Any], problem: str) -> None:
         self._log(Log("warning", "A watch failed", f"{resource.plural}: {problem}"))

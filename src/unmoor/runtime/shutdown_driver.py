@@ -75,6 +75,10 @@ class ShutdownDriver:
         """Report a new pod, on a node that cannot reject it during a shutdown."""
         self._take(protocol.PodBound(pod))
 
+    def marks_seen(self) -> None:
+        """Report marks of a shutdown. If they were thought to be withdrawn, that is repeated."""
+        self._take(protocol.MarksSeen())
+
     def _take(self, event: Input) -> None:
         if self._ended.is_set():
             return

@@ -27,11 +27,13 @@ from unmoor.host.logind import WHO, DbusLogind
 from unmoor.host.state_file import StateFile
 from unmoor.host.systemd import Notifier
 from unmoor.kube import config as kubeconfig
+from unmoor.kube.access import ConfigError
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.lifecycle.shutdown.graceful import WITHDRAW_S, State
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S, Log
 from unmoor.policy.shutdown.config import Parsed
 from unmoor.runtime.clock import SystemClock, monotonic_s
+from unmoor.runtime.ports import PortError
 from unmoor.runtime.shutdown_api import ApiNode
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.shutdown_ports import LogindError, ShutdownPorts
@@ -102,6 +104,7 @@ async def run(options: AgentOptions, parsed: Parsed, on_bound: Callable[[Bound],
     for warning in parsed.warnings:
         log.warning("doubtful configuration", detail=warning)
     if parsed.config.is_active and KUBELET in await _lock_holders(options):
+        await _withdraw(options)
         raise Failure(KUBELET_IS_ACTIVE)
     clock, telemetry, notifier = SystemClock(), AgentTelemetry(), Notifier()
     chosen = kubeconfig.load(path=options.kubeconfig, context=options.context)
@@ -157,6 +160,23 @@ async def uninstall(options: AgentOptions) -> list[str]:
     return [str(drop_ins.ours), str(state), f"the agent's marks on node/{options.node_name}"]
 
 
+async def _withdraw(options: AgentOptions) -> None:
+    """Try once to remove the marks of the last shutdown, for an agent that will not run."""
+    clock = SystemClock()
+    try:
+        async with asking_logind(options) as logind:
+            if await logind.is_preparing():
+                return
+        async with (
+            asyncio.timeout(WITHDRAW_S),
+            connected(options.kubeconfig, options.context, clock) as api,
+        ):
+            await ApiNode(api, clock, options.node_name, log=AgentTelemetry().log).withdraw()
+    except (ConfigError, Failure, PortError, TimeoutError) as error:
+        why = str(error) or "no answer in time"
+        log.warning("Failed to update the node", detail=f"{why}; run `unmoor agent --uninstall`")
+
+
 async def _lock_holders(options: AgentOptions) -> list[str]:
     with suppress(LogindError):  # whoever needs logind next says why it is not there
         async with asking_logind(options) as logind:
@@ -180,6 +200,7 @@ async def _until_stopped(driver: ShutdownDriver, notifier: Notifier) -> None:
 
 async def _report(options: AgentOptions, driver: ShutdownDriver, notifier: Notifier) -> None:
     if error := await driver.started():
+        await driver.prepare_exit()
         raise Failure(error)
     notifier.ready()
     said = ""

@@ -60,6 +60,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.WARNING,
         "volumes stay mounted, and pods wait for them elsewhere",
     ),
+    "shutdown-marks-left": (Severity.ERROR, "the node gets no pods, and no method removes it"),
     "shutdown-pods-left": (Severity.INFO, "they clutter listings and alerts on failed pods"),
     "ready-but-out-of-service": (
         Severity.ERROR,

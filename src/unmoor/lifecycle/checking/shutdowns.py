@@ -6,14 +6,18 @@ Must not: report a node for having no known configuration; its kubelet may have 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 
 from unmoor.lifecycle.checking.finding import Cluster, Finding
 from unmoor.lifecycle.explaining import outage
-from unmoor.lifecycle.shutdown import preview
+from unmoor.lifecycle.shutdown import marks, preview
 from unmoor.lifecycle.shutdown.cleanup import is_ended_by_shutdown
-from unmoor.model.base import Key
+from unmoor.model.base import Key, condition_of
 from unmoor.model.kinds import NODES, PODS
+from unmoor.model.moment import rfc3339
+from unmoor.model.node import Node
 from unmoor.model.wording import counted
+from unmoor.policy.shutdown import published
 from unmoor.policy.shutdown.schedule import ScheduledPod
 from unmoor.policy.shutdown.situation import named
 
@@ -62,13 +66,17 @@ def _by_workload(cluster: Cluster, rule: str, whys: dict[Key, str], fix: str) ->
 
 
 def outages(cluster: Cluster) -> Iterator[Finding]:
-    """Find Ready nodes with the out-of-service taint, and lost ones without it."""
+    """Find Ready nodes that are still tainted, and lost ones that are not out of service."""
     for node in cluster.view.sorted(NODES):
         if (state := outage.state_of(node)) is None:
             continue
         subject, why = f"node/{node.name}", f"it {state.words}"
         if state.outcome == outage.READY_BUT_TAINTED.outcome:
             yield cluster.finding("ready-but-out-of-service", subject, why, state.remedy)
+        elif since := _marked_too_long_since(cluster, node):
+            why = f"it is Ready, but has had the taint {marks.TAINT.key} since {rfc3339(since)}"
+            fix = "start its agent, or run `unmoor agent --uninstall` on the node"
+            yield cluster.finding("shutdown-marks-left", subject, why, fix)
         elif state.outcome == outage.LOST.outcome:
             pods = cluster.view.pods_on(node.name)
             if stuck := ["/".join(pod.key) for pod in pods if pod.is_stuck(cluster.moment.wall, 0)]:
@@ -76,6 +84,17 @@ def outages(cluster: Cluster) -> Iterator[Finding]:
                 yield cluster.finding("pods-stuck-on-lost-node", subject, why, state.remedy)
             else:
                 yield cluster.finding("node-lost", subject, why, state.remedy)
+
+
+def _marked_too_long_since(cluster: Cluster, node: Node) -> datetime | None:
+    """When a Ready node's agent marked it, if its phases and a reboot must be over by now."""
+    said, agent = condition_of(node.status.conditions, marks.CONDITION), published.of_node(node)
+    since = (
+        said.last_transition_time if said and node.is_ready and node.has_shutdown_taint else None
+    )
+    phases_s = agent.config.requested_s if agent else 0
+    limit_s = phases_s + cluster.view.settings.cadence.reboot_limit_s
+    return since if cluster.moment.since_s(since) > limit_s else None
 
 
 def left_over(cluster: Cluster) -> Iterator[Finding]:

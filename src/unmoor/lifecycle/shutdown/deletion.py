@@ -7,10 +7,11 @@ Must not: know phases, or give a grace period of 0, which is a force deletion.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 
 from unmoor.lifecycle.shutdown.protocol import RETRY_S, Value
-from unmoor.model.moment import Moment, doubled_s
+from unmoor.model.moment import Moment, doubled_s, later
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown import schedule
@@ -21,6 +22,8 @@ TURN_S = 0.5
 """After this a pod no longer counts among them: a failing webhook must not hold up other pods."""
 REASON_LEAST_S = 2.0
 FIRST_PAUSE_S = 0.2
+SLOW_LIMIT_S = 15.0
+"""For a request that has timed out before: a webhook that is down takes 10 s by default."""
 _TRANSIENT = (408, 409, 429)
 """Request Timeout, Conflict, Too Many Requests."""
 _SERVER_ERROR = 500
@@ -37,9 +40,16 @@ class Timing(Value):
         """Until when the deletion waits for the reason to be recorded."""
         return self.began + max(REASON_LEAST_S, self.grace_s / 4)
 
-    def grace_left_s(self, moment: Moment) -> int:
-        """The grace period of a request that is sent now."""
-        return max(self.grace_s - int(moment.mono - self.began), 1)
+    def requested_s(self, pod: Pod, moment: Moment) -> int:
+        """The grace period of a request that is sent now.
+
+        The API server counts it from the pod's first deletion, and makes it 1 s if it is over.
+        """
+        left_s = max(self.grace_s - int(moment.mono - self.began), 1)
+        if pod.gone_by is None:
+            return left_s
+        deleted_at = later(pod.gone_by, -(pod.metadata.deletion_grace_period_seconds or 0))
+        return left_s + math.ceil(moment.since_s(deleted_at))
 
 
 def begin(pod: Pod, override_s: int, moment: Moment) -> Timing:

@@ -34,6 +34,7 @@ from unmoor.lifecycle.shutdown.protocol import (
     Load,
     Log,
     Mark,
+    MarksSeen,
     Notice,
     Override,
     PodBound,
@@ -50,7 +51,7 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.policy.shutdown.config import Config
 
 WITHDRAW_S = phases.FLUSH_S
-"""How long an exit waits for the marks of a cancelled shutdown to be removed."""
+"""How long an exit waits for the marks of a shutdown that is over to be removed."""
 DETECTED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown event")
 CANCELLED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown cancellation")
 EXCEEDED = Notice(
@@ -178,13 +179,16 @@ def _exiting(state: State, moment: Moment) -> State:
     if state.is_shutting_down:
         return replace(state, exit_at=None, may_exit=state.is_finished)
     exit_at = moment.after(WITHDRAW_S) if state.exit_at is None else state.exit_at
-    is_marked = state.runs > 0 and state.marks.written is not False
+    must_withdraw = state.runs > 0 or isinstance(state.link.stage, GaveUp)
+    is_marked = must_withdraw and state.marks.written is not False
     return replace(state, exit_at=exit_at, may_exit=not is_marked or moment.mono >= exit_at)
 
 
 def _take(state: State, event: Input, moment: Moment, out: list[Effect]) -> State:
     match event:
-        case Tick():
+        case MarksSeen() if state.marks.written is False:
+            return replace(state, marks=replace(state.marks, written=None))
+        case Tick() | MarksSeen():
             return state
         case Signal(value):
             if isinstance(value, bool):

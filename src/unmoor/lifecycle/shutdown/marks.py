@@ -58,12 +58,12 @@ def withdraw(node: Node, managers: Sequence[JSON] = ()) -> Patch | None:
     ``managers``: the Node's ``managedFields``. Only they show that a person has lifted our cordon
     and set another while the agent was off.
     """
-    if _is_claimed(node) or taint.has(node.spec.taints, TAINT):
+    if node.has_shutdown_claim or taint.has(node.spec.taints, TAINT):
         left = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
         body: JSON = {"spec": {"taints": left or None}}
-        if _is_claimed(node) and _is_cordoned_by_another(managers):
+        if node.has_shutdown_claim and _is_cordoned_by_another(managers):
             body["metadata"] = {"annotations": {names.CORDONED: None}}
-        elif _is_claimed(node):
+        elif node.has_shutdown_claim:
             heir = node.disruption or ("termination" if node.is_deleting else None)
             body["metadata"] = {"annotations": {names.CORDONED: heir}}
             if heir is None:
@@ -94,11 +94,7 @@ def maintenance_pause_s(writes: int) -> float:
 
 def is_cordon_lifted(node: Node) -> bool:
     """True when the agent claims a cordon that is no longer there."""
-    return _is_claimed(node) and not node.is_cordoned
-
-
-def _is_claimed(node: Node) -> bool:
-    return node.metadata.annotations.get(names.CORDONED) == CLAIM
+    return node.has_shutdown_claim and not node.is_cordoned
 
 
 def _is_cordoned_by_another(managers: Sequence[JSON]) -> bool:

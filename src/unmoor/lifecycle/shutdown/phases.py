@@ -117,7 +117,8 @@ class Run(Value):
     """One shutdown. ``started`` and ``deadline`` are monotonic times.
 
     ``ahead``: the phases not yet begun. ``killing``: uids of pods whose kill has not returned.
-    ``priority``: of the phase begun last. ``owners``: uids of the controllers of killed pods.
+    ``priority``, ``ends_by_s``: of the phase begun last.
+    ``owners``: uids of the controllers of killed pods.
     ``kept``: the record of an earlier process that has finished this shutdown already.
     """
 
@@ -130,6 +131,7 @@ class Run(Value):
     ahead: tuple[schedule.Group, ...] = ()
     killing: frozenset[str] = frozenset()
     priority: int = 0
+    ends_by_s: int = 0
     owners: frozenset[str] = frozenset()
     late_pods: int = 0
     kept: Record | None = None
@@ -216,13 +218,16 @@ def add_late(run: Run, pod: Pod, moment: Moment, out: list[Effect]) -> Run:
     if owner is not None and owner.uid in run.owners and not marks.keep_out(pod):
         return run  # a replacement, whose own replacement would come here too
     run = replace(run, late_pods=run.late_pods + 1)
-    waiting = [one for group in run.ahead for one in group.pods]
-    ahead = tuple(one for one in schedule.group(run.buckets, [*waiting, pod]) if one.pods)
+    (own,) = (one for one in schedule.group(run.buckets, [pod]) if one.pods)
     if isinstance(stage, Settling | Flushing):
-        return _kill_next(replace(run, ahead=ahead), moment, out)
-    if isinstance(stage, Announcing) or ahead[0].bucket.priority > run.priority:
+        own = replace(own, ends_by_s=max(own.ends_by_s, run.ends_by_s))
+        return _kill_next(replace(run, ahead=(own,)), moment, out)
+    is_ahead = (own.bucket.priority, own.ends_by_s) > (run.priority, run.ends_by_s)
+    if isinstance(stage, Announcing) or is_ahead:
+        waiting = [one for group in run.ahead for one in group.pods]
+        ahead = tuple(one for one in schedule.group(run.buckets, [*waiting, pod]) if one.pods)
         return replace(run, ahead=ahead)
-    left_s = min(max(int(stage.until - moment.mono), 0), ahead[0].bucket.period_s)
+    left_s = min(max(int(stage.until - moment.mono), 0), own.bucket.period_s)
     return replace(_kill(run, (pod,), left_s, out), stage=Killing(stage.until, (*stage.pods, pod)))
 
 
@@ -299,6 +304,7 @@ def _kill_next(run: Run, moment: Moment, out: list[Effect]) -> Run:
         stage=Killing(min(moment.after(period_s), run.deadline), group.pods),
         ahead=run.ahead[1:],
         priority=group.bucket.priority,
+        ends_by_s=group.ends_by_s,
     )
 
 

@@ -157,6 +157,10 @@ class PodBound(Value):
     pod: Pod
 
 
+class MarksSeen(Value):
+    """The Node or a running pod says that the node shuts down."""
+
+
 class Stop(Value):
     """The process is asked to exit."""
 
@@ -176,7 +180,7 @@ class Failed(Value):
     is_timeout: bool = False
 
 
-Input: TypeAlias = Tick | Signal | BusLost | PodBound | Stop | Done | Failed
+Input: TypeAlias = Tick | Signal | BusLost | PodBound | MarksSeen | Stop | Done | Failed
 
 
 def discard(event: Input) -> tuple[Release, ...]:

@@ -63,8 +63,14 @@ def disrupted(pod: Pod, now: datetime) -> JSON:
     return {"status": status}
 
 
+def is_disrupted(pod: Pod) -> bool:
+    """True for a pod with the condition that ``disrupted`` sets."""
+    target = condition_of(pod.status.conditions, "DisruptionTarget")
+    return target is not None and target.message == TERMINATED_MESSAGE
+
+
 def undisrupted() -> JSON:
-    """Undo ``disrupted``, for a pod that runs on after a cancel."""
+    """Undo ``disrupted``, for a pod that runs on after a cancel or a reboot."""
     target = {"type": "DisruptionTarget", "$patch": "delete"}
     return {"status": {"reason": None, "message": None, "conditions": [target]}}
 
