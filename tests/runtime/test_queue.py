@@ -255,3 +255,14 @@ class QueueMachine(RuleBasedStateMachine):
 
 
 TestQueue = QueueMachine.TestCase
+
+
+def test_a_key_goes_first_twice_in_a_row_and_then_lets_the_others_pass() -> None:
+    queue, order = WorkQueue(), []
+    queue.add("a")
+    queue.add("b")
+    for _ in range(9):
+        order.append(key := queue.take(0.0))
+        queue.resume(key)
+
+    assert order == list("aaabbbaaa")

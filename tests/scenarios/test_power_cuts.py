@@ -20,8 +20,12 @@ from unmoor.lifecycle.shutdown.rescue import Request, State
 from unmoor.model import kinds, names
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
+from unmoor.policy.shutdown.taint_record import taints_of
 from unmoor.runtime.controller import Options
+from unmoor.runtime.loop import CONCURRENT_KEYS_MAX
+from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.story import Record
+from unmoor.sim import manifests
 from unmoor.sim.world import Delays, Process, World
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
@@ -174,6 +178,37 @@ async def test_a_fencing_plugin_proves_what_the_cloud_cannot() -> None:
 
         assert await db.has_moved()
         assert "fencing" in (await db.stage.events("OutOfService", db.node))[0]
+
+
+@pytest.mark.parametrize("does_answer", [True, False])
+@in_virtual_time
+async def test_proof_does_not_expire_behind_a_slow_fencing_plugin(*, does_answer: bool) -> None:
+    class Bmc:
+        async def power_state(self, target: FencingTarget) -> PowerState:
+            await elapse(world, 10)
+            if not does_answer:
+                raise Unreachable(target.name)
+            return PowerState.OFF
+
+    world = World(0, cloud=SimulatedCloud, types={})
+    await world.api.create(*objects.namespace(NAMESPACE))
+    await world.api.create(*objects.settings(NAMESPACE, unmoor__outOfService="true"))
+    ours = {names.MANAGED_BY: objects.CLUSTER}
+    for name in (f"n{number}" for number in range(3 * CONCURRENT_KEYS_MAX)):
+        ref, body = manifests.make(kinds.INSTANCES, name, {"zone": "z", "poweredOff": True})
+        await world.api.create(ref, body)
+        await world.api.patch(ref, {"status": {"phase": "Stopped"}}, subresource="status")
+        spec = {"providerID": f"sim:///z/{name}"}
+        await world.api.create(*manifests.make(kinds.NODES, name, spec, annotations=ours))
+    await elapse(world, 60)
+    unmoor = Process(world, Options(lease=None))
+    unmoor.fencing = Bmc()
+    await unmoor.start()
+    await elapse(world, 35)
+    await unmoor.stop()
+
+    nodes = (await world.api.list(kinds.NODES)).items
+    assert sum(len(taints_of(one)) for one in nodes) == 3 * CONCURRENT_KEYS_MAX
 
 
 @in_virtual_time

@@ -59,7 +59,7 @@ MayAct: TypeAlias = Callable[[], bool]
 """False when another instance may be acting: nothing is begun then."""
 
 CONCURRENT_REQUESTS_MAX = 100
-"""Requests to the API server that are in flight at once, for all steps together."""
+"""In flight at once for all steps together: to the API server, and likewise to fencing."""
 CONCURRENT_CLOUD_MAX = 50
 """The same for the cloud, which is slower and must not hold the others up."""
 NODES_IN_A_PAGE = 500
@@ -103,6 +103,7 @@ class Interpreter:
         self._recorder = recorder
         self._requests = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
         self._calls = asyncio.Semaphore(CONCURRENT_CLOUD_MAX)
+        self._fencing_calls = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
         self._looking_for_nodes = asyncio.Lock()
 
     async def execute(
@@ -148,7 +149,7 @@ class Interpreter:
             case Launch() | Terminate():
                 return self._calls
             case Observe() if effect.asked not in OF_THE_API_SERVER:
-                return self._calls
+                return self._fencing_calls if effect.asked is Asked.POWER else self._calls
             case _:
                 return self._requests
 

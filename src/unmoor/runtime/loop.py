@@ -299,11 +299,14 @@ class _Row:
         self._loop.record(record)
         now = self._loop.clock.now().mono
         problems = [o.problem for o in record.outcomes if o.problem is not None and _has_failed(o)]
-        if problems or record.crash:
+        has_asked = any(_is_question(outcome) for outcome in record.outcomes)
+        if has_asked and self.reconciler.answers_expire and not record.crash:
+            self.queue.resume(key)
+        elif problems or record.crash:
             self.queue.failed(key, now, max((p.retry_after_s or 0.0 for p in problems), default=0))
         else:
             self.queue.done(key, earliest(record.step.wake_at, self._cadence(key, now)))
-            if any(_is_question(outcome) for outcome in record.outcomes):
+            if has_asked:
                 self.queue.add(key)
         self.in_flight -= 1
         self._ready.set()

@@ -24,6 +24,8 @@ BACK_OFF_MAX_S = 10.0
 SPINS_MAX = 20
 SPIN_WINDOW_S = 1.0
 """No key is stepped more often than this in one window."""
+RESUMES_MAX = 2
+"""So many times in a row a key may go before the others."""
 STALE_MAX = 64
 """So many more entries in the heap than there are waiting keys, beyond their number, are swept."""
 
@@ -40,6 +42,7 @@ class WorkQueue:
         self._heap: list[tuple[float, int, Key]] = []
         self._order = count()
         self._failures: dict[Key, int] = {}
+        self._resumes: dict[Key, int] = {}
         self._spins: dict[Key, int] = {}
         self._window_ends = -math.inf
 
@@ -94,6 +97,15 @@ class WorkQueue:
         if wake_at is not None:
             self.wake(key, wake_at)
 
+    def resume(self, key: Key) -> None:
+        """Like ``done``, but the key is the next to be stepped, unless that starves the others."""
+        resumes = self._resumes.get(key, 0)
+        self.done(key, None)
+        self.add(key)
+        if resumes < RESUMES_MAX:
+            self._resumes[key] = resumes + 1
+            self._ready.move_to_end(key, last=False)
+
     def failed(self, key: Key, now: float, asked_s: float = 0.0) -> float:
         """The key's step or effects failed: try again after a growing pause, which is returned.
 
@@ -124,6 +136,7 @@ class WorkQueue:
     def _finish(self, key: Key) -> None:
         assert key in self._stepping, key
         self._stepping.discard(key)
+        self._resumes.pop(key, None)
         if key in self._again:
             self._again.discard(key)
             self._ready[key] = None

@@ -60,6 +60,8 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     is_single: bool = False
     """It has the one key ONE and starts with it."""
     where: Where = Where.LOOP
+    answers_expire: bool = False
+    """A key that has asked is stepped again first and without back-off: the step paces itself."""
 
 
 def either(old: Object | None, new: Object | None) -> Any:

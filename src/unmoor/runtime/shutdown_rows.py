@@ -55,6 +55,7 @@ SHUTDOWN_ROWS: tuple[Reconciler, ...] = (
         name="out-of-service",
         step=out_of_service.advance,
         wakes=(Wake("Node", lost_or_tainted_node),),
+        answers_expire=True,
     ),
     Reconciler(
         name="forced-detach",
