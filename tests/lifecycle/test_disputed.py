@@ -10,11 +10,14 @@ from tests import builders
 from tests.builders import at, instance, machine, node, pod
 from tests.lifecycle.driver import World
 from tests.lifecycle.rows import GARBAGE, MACHINE, TERMINATION
+from tests.lifecycle.shutdown import lost
 from unmoor.lifecycle.effects import Delete, Evict, Terminate
 from unmoor.model import names
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.cluster import Lease, LeaseSpec
+from unmoor.model.fencing import PowerState
 from unmoor.model.instance import InstanceState
+from unmoor.model.observation import Answer, Asked
 from unmoor.policy.verdict import Reason
 
 LATELY_S = 120.0
@@ -141,16 +144,32 @@ def test_v315_the_machine_of_a_node_that_is_alive_is_kept_and_somebody_is_told()
 
     assert world.done(Delete) == []
     assert {one.regarding.name for one in events} == {"m-a"}
-    assert "node a is Ready and its kubelet renews its lease: machine m-a is kept" in (
-        events[0].message
-    )
+    assert "the kubelet of node a renews its lease: machine m-a is kept" in (events[0].message)
 
 
 def test_v314_once_the_node_is_not_ready_the_machine_goes() -> None:
-    world = World(machine(), node(is_ready=False), BEATS)
+    world = World(machine(), node(is_ready=False))
     world.run(GARBAGE, MACHINE, TERMINATION, for_s=30)
 
     assert world.names("Machine") == world.names("Node") == []
+
+
+def test_a_kubelet_that_reports_not_ready_is_running() -> None:
+    world = World(machine(), lost.node("False"), BEATS)
+    world.run(GARBAGE, MACHINE, TERMINATION, for_s=30)
+
+    assert world.done(Delete) == []
+
+
+@pytest.mark.parametrize("power", PowerState)
+def test_a_silent_node_stays_while_fencing_reports_its_power_as_on(power: PowerState) -> None:
+    world = World(machine(), lost.node(deleted_at=builders.NOW))
+    world.view._answers[Asked.POWER]["uid-node-a"] = Answer(world.moment, power)
+    world.run(TERMINATION, for_s=LATELY_S - 10, tick_s=10)
+    assert bool(world.names("Node")) == (power is PowerState.ON)
+
+    world.run(TERMINATION, for_s=20, tick_s=10)
+    assert not world.names("Node")
 
 
 def test_with_the_wrong_credentials_no_more_than_some_machines_are_named() -> None:

@@ -42,16 +42,30 @@ def stranded(view: View, node: Node, moment: Moment) -> tuple[str, ...]:
     """Return the volumes of a dead machine that the out-of-service taint will free (R20).
 
     Without the Node, Kubernetes sees no taint and waits six minutes. But nothing is waited for
-    where no taint will come: the automation is off or held, or nobody can prove anything (R74).
+    where there is no taint and none will come: the automation is off or held, or has no proof.
     """
-    if not view.settings.out_of_service or not view.attachments_on(node.name):
+    if not view.attachments_on(node.name):
         return ()
     if not taint_record.taints_of(node):
         answer = view.instance(node.provider_id)
         is_unprovable = answer is not None and answer.is_missing and not view.identity.has_fencing
-        if is_unprovable or taint_record.why_held(view, node, moment):
+        is_held = not view.settings.out_of_service or taint_record.why_held(view, node, moment)
+        if is_unprovable or is_held:
             return ()
     return situation_of(view, node, moment).volumes_left
+
+
+def is_futile(view: View, node: Node, moment: Moment) -> bool:
+    """True when the machine is off with all its volumes mounted, and no taint will free them.
+
+    Kubernetes' six minutes begin only when the pods are gone, which they are after the Node.
+    """
+    answer = view.instance(node.provider_id)
+    if answer is None or answer.result is None or not answer.result.state.is_powered_off:
+        return False
+    volumes = situation_of(view, node, moment).volumes
+    are_stuck = all(one.is_mounted and not one.is_detaching for one in volumes)
+    return are_stuck and not stranded(view, node, moment)
 
 
 def _holds(claims: tuple[PersistentVolumeClaim, ...], staying: set[tuple[str, str]]) -> bool:

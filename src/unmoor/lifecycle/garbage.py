@@ -38,6 +38,7 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.model.node import Node
 from unmoor.model.observation import Answer, Asked, Problem
 from unmoor.model.snapshot import View
+from unmoor.policy.heartbeat import sign_of_life
 from unmoor.policy.ownership import is_our_machine, is_our_scheme, is_ours
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -143,7 +144,7 @@ def _machines_without_instance(view: View, listed: Listed, moment: Moment) -> li
             look = Observe(asked=Asked.INSTANCE, subject=machine.provider_id, why=why)
             told = roll_call.unanswered(ref_of(machine), Method.LIFECYCLE, look, answer.problem)
             steps.append(Step(verdicts=(told,)))
-    return [*steps, _kept(disputed)]
+    return [*steps, _kept(view, disputed, moment)]
 
 
 def _is_settled(view: View, machine: Machine, listed: Listed) -> bool:
@@ -170,7 +171,7 @@ def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
     return given_up(machine, verdict, why="its instance is gone", counted_as="garbage_collected")
 
 
-def _kept(disputed: list[Machine]) -> Step[Memory]:
+def _kept(view: View, disputed: list[Machine], moment: Moment) -> Step[Memory]:
     """A cloud that knows none of our machines may be the wrong one: their nodes know better."""
     verdicts = tuple(
         Verdict(
@@ -178,9 +179,9 @@ def _kept(disputed: list[Machine]) -> Step[Memory]:
             method=Method.LIFECYCLE,
             reason=Reason.MACHINE_DISPUTED,
             message=(
-                f"the cloud knows no instance {machine.provider_id}, but node {machine.node_name} "
-                f"is Ready and its kubelet renews its lease: machine {machine.name} is kept; look "
-                "whether our credentials are those of the instance's account and region"
+                f"the cloud knows no instance {machine.provider_id}, but "
+                f"{sign_of_life(view, machine.provider_id, moment)}: machine {machine.name} is "
+                "kept; look whether our credentials are those of the instance's account and region"
             ),
             evidence={"provider_id": machine.provider_id, "machines": len(disputed)},
             event="MachineDisputed",

@@ -137,7 +137,7 @@ def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
     if answer.result is not None:
         return Copying(answer.result)
     assert answer.problem is not None
-    if answer.is_missing and heartbeat.alive_on(view, linked, moment) is None:
+    if answer.is_missing and not heartbeat.sign_of_life(view, linked, moment):
         return Unlinked(linked)
     until = answer.again_at(view.settings.cadence.link_again_s)
     return Waiting(until, answer.problem) if moment.mono < until else Linking(linked)

@@ -40,6 +40,7 @@ from unmoor.model.observation import Asked
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted
 from unmoor.policy.drain import deadline_of
+from unmoor.policy.heartbeat import sign_of_life
 from unmoor.policy.ownership import is_our_machine, is_our_scheme, is_ours, why_not_ours
 from unmoor.policy.shutdown.situation import named
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -151,7 +152,8 @@ def _stranded(view: View, node: Node, memory: Memory | None, moment: Moment) -> 
 def _when_drained(view: View, node: Node, progress: drain.Progress, moment: Moment) -> Phase:
     until = _detaching_since(progress, moment) + view.settings.cadence.detach_limit_s
     volumes = detach.awaited(view, node)
-    if volumes and not progress.is_over and moment.mono < until:
+    is_in_time = not progress.is_over and moment.mono < until
+    if volumes and is_in_time and not detach.is_futile(view, node, moment):
         return Detaching(node, volumes, until, progress)
     progress = drain.confirmed(view, node, Method.TERMINATION, progress, moment)
     if not progress.is_drained:
@@ -219,7 +221,8 @@ def _awaiting(view: View, node: Node, step: Step[Memory], moment: Moment) -> Ste
     whole = join(join(_machines(view, node), step), _look(view, node, moment))
     if not whereabouts.is_disputed(view, node.provider_id, moment):
         return whole
-    return join(whole, _saying(view, node, _disputed(node), whole.memory, moment))
+    verdict = _disputed(node, sign_of_life(view, node.provider_id, moment))
+    return join(whole, _saying(view, node, verdict, whole.memory, moment))
 
 
 def _saying(
@@ -232,14 +235,14 @@ def _saying(
     return Step(effects=said, memory=spoken, verdicts=(verdict,))
 
 
-def _disputed(node: Node) -> Verdict:
+def _disputed(node: Node, sign: str) -> Verdict:
     return Verdict(
         subject=ref_of(node),
         method=Method.TERMINATION,
         reason=Reason.MACHINE_DISPUTED,
         message=(
-            f"the cloud knows no machine {node.provider_id}, but node {node.name} is Ready and "
-            "its kubelet renews its lease: it is drained, and stays until the cloud finds the "
+            f"the cloud knows no machine {node.provider_id}, but {sign}: "
+            "the node is drained, and stays until the cloud finds the "
             "machine or the node falls silent; look whether our credentials are those of the "
             "machine's account and region, or end the machine yourself"
         ),

@@ -38,7 +38,7 @@ def is_disputed(view: View, provider_id: str, moment: Moment) -> bool:
     """
     word = _last_word(view, provider_id)
     is_unheard_of = word is not None and word.is_missing
-    return is_unheard_of and heartbeat.alive_on(view, provider_id, moment) is not None
+    return is_unheard_of and bool(heartbeat.sign_of_life(view, provider_id, moment))
 
 
 def is_told_to_go(view: View, provider_id: str) -> bool:

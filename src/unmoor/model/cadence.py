@@ -175,7 +175,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     heartbeat_s: Annotated[
         float,
         Meta(
-            description="a Ready node whose lease was renewed this lately is alive, though the "
+            description="a node whose lease was renewed this lately is alive, though the "
             "cloud may know no machine of it"
         ),
     ] = 2 * MINUTE

@@ -19,6 +19,7 @@ from unmoor.model.instance import InstanceState
 from unmoor.model.observation import Answer, Asked
 from unmoor.model.settings import METHODS, Settings
 from unmoor.model.taint import Taint, Toleration
+from unmoor.policy.shutdown.attach_detach import Attachable
 from unmoor.policy.shutdown.taint_record import TAINT
 from unmoor.policy.verdict import Reason
 
@@ -294,9 +295,30 @@ def test_r20_a_node_outlives_its_machine_for_a_bounded_time_to_free_volumes(
     assert not world.names("Node")
 
 
+@pytest.mark.parametrize("state", ["stopped", "terminated", None])
+def test_r20_a_persons_taint_frees_the_volumes_before_the_node_goes(state: str | None) -> None:
+    node = lost.node(deleted_at=NOW, taints=(TAINT,))
+    world = lost.world(node, *lost.VOLUME, state=state, settings=Settings())
+    world.run(TERMINATION, for_s=30)
+    assert world.names("Node")
+
+    world.drop(lost.ATTACHMENT)
+    world.run(TERMINATION, for_s=10)
+    assert not world.names("Node")
+
+
+@pytest.mark.parametrize("state", ["stopped", "running"])
+def test_a_stopped_machine_is_not_waited_for_to_unmount(state: str) -> None:
+    world = lost.world(lost.node(deleted_at=NOW), *lost.VOLUME, state=state, settings=Settings())
+    world.run(TERMINATION, for_s=30)
+
+    assert bool(world.names("Node")) == (state == "running")
+
+
 def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
     world = lost.world(*lost.VOLUME, settings=Settings())
     world.step(FORCED, "a")
+    world.wait(30)
     assert reasons(world, FORCED) == [Reason.FORCED_DETACH_PENDING]
 
     world.change(lost.ATTACHMENT, metadata__deletion_timestamp=NOW)
@@ -319,7 +341,33 @@ def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
 def test_other_detaches_are_not_warned_of(node: Object) -> None:
     world = lost.world(*lost.VOLUME)
     world.step(FORCED, "a")
+    world.wait(30)
     world.put(node)
     world.drop(lost.ATTACHMENT)
 
     assert reasons(world, FORCED) == []
+
+
+@pytest.mark.parametrize("is_unmounted", [True, False])
+def test_an_unmount_may_be_seen_after_its_detach(*, is_unmounted: bool) -> None:
+    world = lost.world(lost.node("False"), *lost.VOLUME)
+    world.run(FORCED, for_s=12)
+    world.drop(lost.ATTACHMENT)
+    world.run(FORCED, for_s=2)
+    if is_unmounted:
+        world.change(node_in(world), status__volumes_in_use=("another",))
+    world.run(FORCED, for_s=60)
+
+    assert [one.reason for one in world.events()] == ([] if is_unmounted else ["ForceDetached"])
+
+
+@pytest.mark.parametrize("handle", ["vol-1", "vol-2"])
+def test_a_volume_without_a_csi_source_is_known_by_its_attachment(handle: str) -> None:
+    name = Attachable("pv", "disks", handle).attachment_name("a")
+    attachment = changed(lost.ATTACHMENT, metadata__name=name)
+    world = lost.world(attachment)
+    world.step(FORCED, "a")
+    world.drop(attachment)
+    world.run(FORCED, for_s=60)
+
+    assert len(world.events("ForceDetached")) == (handle == "vol-1")

@@ -20,13 +20,16 @@ from unmoor.policy.shutdown.situation import is_mounted, rescue_command, situati
 from unmoor.policy.shutdown.taint_record import taints_of
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+UNMOUNT_S = 30.0
+"""No warning comes sooner after a volume lost its pod. A kubelet reports an orderly unmount within
+10 s, and our watch of Nodes may bring it later than that of VolumeAttachments brings the detach."""
+
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable: the volumes that were attached at the last look, and those without a pod."""
+    """Droppable. ``mounted``: by (volume, attachment), since when it has no pod (monotonic)."""
 
     uid: str
-    attached: tuple[str, ...] = ()
-    orphaned: tuple[str, ...] = ()
+    mounted: dict[tuple[str, str], float | None] = {}
 
 
 def concerns(node: Node) -> bool:
@@ -41,20 +44,27 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
         return Step()
     before = memory if memory is not None and memory.uid == node.uid else Memory(node.uid)
     volumes = situation_of(view, node, moment).volumes
-    mounted = [one for one in volumes if one.is_mounted and not one.is_detaching]
-    attached = tuple(one.name for one in mounted)
-    orphaned = tuple(one.name for one in mounted if not one.pods)
-    forced = [v for v in before.attached if v not in attached and is_mounted(view, node, v)]
-    verdicts = (
-        # At the second look only: an orderly unmount takes a moment, too.
-        *(_pending(node, volume) for volume in orphaned if volume in before.orphaned),
-        *(_forced(node, volume) for volume in forced),
-    )
+    attached = {(one.name, one.attachment): one for one in volumes if not one.is_detaching}
+    mounted: dict[tuple[str, str], float | None] = {}
+    pending, forced = [], []
+    for pair, since in (dict.fromkeys(attached) | before.mounted).items():
+        if not is_mounted(view, node, *pair):
+            continue
+        if pair in attached and attached[pair].pods:
+            mounted[pair] = None
+        elif since is None or moment.mono < since + UNMOUNT_S:
+            mounted[pair] = moment.mono if since is None else since
+        elif pair in attached:
+            mounted[pair] = since
+            pending.append(_pending(node, pair[0]))
+        else:
+            forced.append(_forced(node, pair[0]))
+    verdicts = (*pending, *forced)
     return Step(
         effects=say_all(verdicts),
-        memory=Memory(node.uid, attached, orphaned),
+        memory=Memory(node.uid, mounted),
         verdicts=verdicts,
-        wake_at=moment.after(view.settings.cadence.power_poll_s) if attached else None,
+        wake_at=moment.after(view.settings.cadence.power_poll_s) if mounted else None,
         facts=tuple(Fact("volumes_force_detached_total") for _ in forced),
     )
 

@@ -25,7 +25,7 @@ from unmoor.model.storage import VolumeAttachment
 from unmoor.model.taint import NO_EXECUTE, Taint, tolerates
 from unmoor.model.wording import counted
 from unmoor.policy.ownership import scheme_of
-from unmoor.policy.shutdown.attach_detach import attachable
+from unmoor.policy.shutdown.attach_detach import attachable, from_unique_name
 from unmoor.policy.shutdown.taint_record import TAINT, taints_of
 
 NAMED_MAX = 3
@@ -55,6 +55,7 @@ class HeldVolume(msgspec.Struct, frozen=True, kw_only=True):
     """An attached volume. ``pods``: those on the node that use it; ``stays``: one of them stays."""
 
     name: str
+    attachment: str
     pods: tuple[str, ...]
     stays: bool
     is_mounted: bool
@@ -125,10 +126,18 @@ def rescue_command(node: Node) -> str:
     return f"unmoor rescue node/{node.name} {source}"
 
 
-def is_mounted(view: View, node: Node, volume: str) -> bool:
-    """True when the node last reported this PersistentVolume in ``status.volumesInUse``."""
+def is_mounted(view: View, node: Node, volume: str, attachment: str) -> bool:
+    """True when the node last reported this PersistentVolume in ``status.volumesInUse``.
+
+    One that is deleted, or migrated from an in-tree plugin, is told by its VolumeAttachment's name.
+    """
     found, in_use = attachable(view.get(VOLUMES, volume)), node.status.volumes_in_use
-    return bool(in_use) if found is None else found.unique_name in in_use  # unknown: any of them
+    if found is not None:
+        return found.unique_name in in_use
+    if not attachment.startswith("csi-"):
+        return bool(in_use)  # it may be any of them
+    listed = map(from_unique_name, in_use)
+    return any(one is None or one.attachment_name(node.name) == attachment for one in listed)
 
 
 def named(items: Sequence[str], noun: str) -> str:
@@ -180,9 +189,10 @@ def _held_volume(
     ]
     return HeldVolume(
         name=volume or attachment.name,
+        attachment=attachment.name,
         pods=tuple(one.name for one in users),
         stays=any(_stays(one, effects) for one in users),
-        is_mounted=bool(volume) and is_mounted(view, node, volume),
+        is_mounted=is_mounted(view, node, volume, attachment.name),
         is_detaching=attachment.is_deleting,
     )
 
