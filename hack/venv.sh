@@ -25,7 +25,7 @@ command -v "$python" >/dev/null || stop \
   "On Debian and Ubuntu: apt-get install python3-venv"
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
-echo "installing requirements/dev.txt into $venv (half a minute, once) ..." >&2
+echo "installing requirements/dev.txt into $venv (a minute or more, once) ..." >&2
 
 # Interrupted half-way it has no pip; copied from elsewhere, its pip belongs to the other place.
 grep -qsF "$(pwd -P)/$venv/bin/python" "$venv/bin/pip" || "$python" -m venv --clear "$venv"

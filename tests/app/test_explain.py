@@ -100,7 +100,7 @@ def test_a_cluster_of_node_pools_is_explained_in_their_terms() -> None:
 @pytest.mark.parametrize(
     ("call", "code", "said"),
     [
-        ("explain pod/cart", 2, "pod/NAMESPACE/NAME"),
+        ("explain pod/cart", 1, "did you mean shop/cart-"),
         ("explain service/x", 2, "cannot explain 'service/x'"),
         ("explain provisioner/btach", 1, "did you mean batch?"),
         ("explain pod/default/profiler", 0, "it has no controller"),

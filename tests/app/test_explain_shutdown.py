@@ -19,6 +19,7 @@ from unmoor.policy.shutdown.status import NOT_READY_MESSAGE, REJECTED_STATUS_MES
 EXPLAIN = "explain shutdown node/a"
 CHECK = "check --fail-on never -o json"
 PERIODS = "--shutdown-grace-period 70s --shutdown-grace-period-critical-pods 10s"
+ONE_PHASE = "--shutdown-grace-period-by-pod-priority 0=60"
 DRIVER = "disk.example.com"
 CLAIMED = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
 DB = pod("db", "a", terminationGracePeriodSeconds=60, volumes=CLAIMED)
@@ -137,7 +138,7 @@ def test_an_anonymised_dump_keeps_the_pods_that_shutdowns_left() -> None:
 @pytest.mark.parametrize(
     ("call", "code", "said"),
     [
-        ("explain shutdown", 2, "shutdown node/NAME"),
+        ("explain shutdown", 2, "shutdown node/NAME; `unmoor check` finds"),
         ("explain shutdown pod/shop/db", 2, "shutdown node/NAME"),
         ("explain shutdown node/b", 1, "there is no node/b"),
         (f"explain node/a {PERIODS}", 2, "are for: unmoor explain shutdown"),
@@ -152,3 +153,25 @@ def test_a_wrong_call_is_explained(call: str, code: int, said: str) -> None:
 def test_prices_are_not_mentioned() -> None:
     assert "prices" in run("explain node/a", with_agent(), DB)
     assert "price" not in run(EXPLAIN, with_agent(), DB)
+
+
+def test_a_critical_plugin_in_the_only_phase_needs_another_phase() -> None:
+    said = " ".join(run(f"{EXPLAIN} {ONE_PHASE}", node("a"), DB, plugin()).split())
+
+    assert "none is cut off. A CSI node plugin stops too early." in said
+    assert "add a phase" in said
+
+
+def test_a_pod_needs_its_namespace_only_when_the_name_is_ambiguous() -> None:
+    other = DB | {"metadata": DB["metadata"] | {"namespace": "test", "uid": "other"}}
+
+    assert "Pod shop/db is held" in run("explain pod db", down(), DB)
+    assert "pod/shop/db, pod/test/db" in run("explain pod/db", down(), DB, other, code=1)
+
+
+def test_a_taint_is_explained_by_its_own_record_only() -> None:
+    tainted = down(effect="NoExecute", annotations=RECORD)
+    assert "set by the controller: secret" in " ".join(run(EXPLAIN, tainted).split())
+
+    del tainted["spec"]["taints"][0]["timeAdded"]
+    assert "secret" not in run(EXPLAIN, tainted)

@@ -10,6 +10,7 @@ import pytest
 
 from tests.app import loopback
 from tests.app.loopback import UNMOOR, Cluster
+from tests.app.test_drain import drain
 from unmoor.model import names
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import rfc3339
@@ -83,3 +84,24 @@ async def test_it_taints_on_a_plugins_word_and_offers_the_removal(
     finally:
         os.close(keyboard)
         os.close(terminal)
+
+
+async def test_a_plugin_that_prints_something_else_is_told_what_to_print(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "bmc").write_text("#!/bin/sh\necho Chassis Power is off\n")
+    (tmp_path / "bmc").chmod(0o755)
+
+    code, out = await rescue(cluster, "--fencing", f"exec:{tmp_path}/bmc", "-o", "json")
+
+    assert (code, is_tainted(cluster)) == (1, False)
+    assert "printed 'Chassis Power is off', but must print only off, on or unknown" in out
+
+
+@pytest.mark.parametrize("more", [(), ("--dry-run",)])
+async def test_a_drain_of_a_lost_node_points_to_the_rescue(
+    cluster: Cluster, more: tuple[str, ...]
+) -> None:
+    _, lines, _ = await drain(cluster, "a", *more)
+
+    assert any("stay Terminating" in one and "unmoor rescue node/a" in one for one in lines)

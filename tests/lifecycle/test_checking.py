@@ -141,8 +141,9 @@ CASES: list[tuple[str, Any, Any, Any]] = [
     ("shutdown-pods-left", A, failed(6), failed(6, "out of memory")),
     ("shutdown-marks-left", (), marked(1000), marked(800)),
     ("shutdown-marks-left", (), marked(1000), marked(1000, "False")),
-    ("ready-but-out-of-service", (), unmanaged("True", TAINT), unmanaged("Unknown", TAINT)),
-    ("pods-stuck-on-lost-node", OVERDUE, unmanaged("Unknown"), unmanaged("Unknown", TAINT)),
+    ("ready-but-out-of-service", (), unmanaged("True", TAINT), unmanaged("True")),
+    ("pods-stuck-on-lost-node", OVERDUE, unmanaged("Unknown"), unmanaged("False")),
+    ("node-out-of-service", OVERDUE, unmanaged("Unknown", TAINT), unmanaged("False")),
     ("node-lost", WEB, unmanaged("Unknown"), unmanaged("False")),
 ]
 

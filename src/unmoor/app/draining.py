@@ -26,6 +26,7 @@ from unmoor.lifecycle import drain
 from unmoor.lifecycle.drain_report import about_stuck
 from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.eviction import Memory
+from unmoor.lifecycle.explaining import outage
 from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import BUDGETS, NODES, PODS, Resource
 from unmoor.model.moment import Moment
@@ -223,6 +224,8 @@ class Draining:
         self._caveats = caveats.by_caveat(on_node, self._ports.clock.now(), patience)
         if self._caveats:
             self._tell("note", caveats.about(self._caveats))
+        for note in outage.about_drain(self._store.node(self.node)):
+            self._tell("note", note)
 
     def _note_cordon(self, record: Record, *, is_cordoned: bool) -> None:
         for outcome in record.outcomes:

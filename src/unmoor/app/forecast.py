@@ -17,6 +17,7 @@ from typing import TypeVar
 import msgspec
 
 from unmoor.app.cli.command import Failure
+from unmoor.lifecycle.explaining import outage
 from unmoor.model.base import JSON
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.kinds import BUDGETS, NODES, PODS, Resource
@@ -83,7 +84,7 @@ async def look_ahead(api: Api, name: str, moment: Moment) -> Outlook:
         node=name,
         is_cordoned=node.is_cordoned,
         pods=(*forecasts, *unreadable),
-        notes=_shared_budgets(view, view.pods_on(name), moment),
+        notes=outage.about_drain(node) + _shared_budgets(view, view.pods_on(name), moment),
     )
 
 

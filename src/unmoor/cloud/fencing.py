@@ -160,4 +160,9 @@ class _Program:
         if code := process.get_returncode():
             said = cut(output.err.decode(errors="replace").strip())
             raise CloudError("failed", f"{self._path} exited with {code}: {said}")
-        return PowerState(output.out.decode(errors="replace").strip())
+        said = output.out.decode(errors="replace").strip()
+        try:
+            return PowerState(said)
+        except ValueError:
+            why = f"{self._path} printed {cut(said)!r}, but must print only off, on or unknown"
+            raise CloudError("failed", why) from None

@@ -47,7 +47,7 @@ COMPARED_MAX = 5_000
 def explain(target: tuple[str, ...], source: Source, overrides: Overrides, output: str) -> None:
     """Say why a node stays or goes, or why a pod has no place. Changes nothing.
 
-    OBJECT is node/NAME, pod/NAMESPACE/NAME, provisioner/NAME (or nodepool/NAME), or
+    OBJECT is node/NAME, pod/[NAMESPACE/]NAME, provisioner/NAME (or nodepool/NAME), or
     disruption/NAME. The answer comes first, then every check in the controller's order, with what
     would lift a refusal and when it lapses.
 
@@ -59,13 +59,15 @@ def explain(target: tuple[str, ...], source: Source, overrides: Overrides, outpu
     from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
     from unmoor.lifecycle.explaining.vocabulary import translated  # noqa: PLC0415
 
+    if target == ("shutdown",):
+        raise click.UsageError("write shutdown node/NAME; `unmoor check` finds nodes that are down")
     typed, *parts = "/".join(target).split("/")
     if is_shutdown := typed == "shutdown":
         typed, *parts = parts if len(parts) > 1 else ["node", *parts]
     elif overrides.config is not None or overrides.limit_s is not None:
         raise click.UsageError("the shutdown options are for: unmoor explain shutdown node/NAME")
     kind = _KINDS.get(typed.lower().removesuffix("s"))
-    is_named = all(parts) and len(parts) == 1 + (kind == "pod")
+    is_named = all(parts) and 1 <= len(parts) <= 1 + (kind == "pod")
     if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
             f"cannot explain {' '.join(target)!r}: write node/NAME, pod/NAMESPACE/NAME, "
@@ -88,6 +90,13 @@ def _find(view: View, kind: str, typed: str, parts: list[str], warnings: list[st
 
     resource, wanted = KINDS[kind.capitalize()], "/".join(parts)
     namespace, _, name = wanted.rpartition("/")
+    if kind == "pod" and not namespace:
+        keys = (*view.all(resource), *view.broken(resource))
+        namespaces = sorted({key[0] for key in keys if key[1] == name})
+        if len(namespaces) > 1:
+            choices = tuple(f"pod/{one}/{name}" for one in namespaces)
+            raise Failure(f"several pods are called {name}; write one of {named(choices)}")
+        namespace = next(iter(namespaces), "")
     # A NodePool that shares its name with a Provisioner is read under a longer one.
     if typed.lower().startswith("nodepool") and (pool := view.provisioner(f"{name}.nodepool")):
         return pool

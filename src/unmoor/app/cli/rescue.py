@@ -62,7 +62,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
         "unmoor rescue node/worker-1 --remove-taint",
     ),
 )
-@click.argument("node")
+@click.argument("node", metavar="node/NAME")
 @click.option(
     "--cloud",
     type=click.Choice(["none", "simulated"]),
@@ -102,6 +102,9 @@ def rescue(node: str, **chosen: Any) -> None:
     plug-in reports its machine as powered off. Refuses while the machine is running, restarting or
     unknown: the taint could then corrupt data. Otherwise it sets the taint, and waits until the
     pods are gone, the volumes detached and the workloads ready.
+
+    There is no --force. If you have no source of proof but have seen that the machine is off, run
+    `kubectl taint node NAME node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`.
 
     Run it again at any time to go on. Once the node has recovered, it offers to remove the taint.
     """

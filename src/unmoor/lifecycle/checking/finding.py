@@ -67,6 +67,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "volumes are detached while mounted, which can corrupt data",
     ),
     "node-lost": (Severity.WARNING, "its pods may be down, and stateful ones are not replaced"),
+    "node-out-of-service": (Severity.WARNING, "it is down, and the cluster lacks its capacity"),
     "pods-stuck-on-lost-node": (
         Severity.ERROR,
         "StatefulSet pods are not replaced, and volumes stay attached",

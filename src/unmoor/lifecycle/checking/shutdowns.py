@@ -66,7 +66,7 @@ def _by_workload(cluster: Cluster, rule: str, whys: dict[Key, str], fix: str) ->
 
 
 def outages(cluster: Cluster) -> Iterator[Finding]:
-    """Find Ready nodes that are still tainted, and lost ones that are not out of service."""
+    """Find nodes that are down, and Ready ones that are still tainted."""
     for node in cluster.view.sorted(NODES):
         if (state := outage.state_of(node)) is None:
             continue
@@ -84,6 +84,9 @@ def outages(cluster: Cluster) -> Iterator[Finding]:
                 yield cluster.finding("pods-stuck-on-lost-node", subject, why, state.remedy)
             else:
                 yield cluster.finding("node-lost", subject, why, state.remedy)
+        elif state.outcome == outage.OUT_OF_SERVICE.outcome:
+            fix = f"repair it, and start it when its pods and volumes are gone; {state.remedy}"
+            yield cluster.finding("node-out-of-service", subject, why, fix)
 
 
 def _marked_too_long_since(cluster: Cluster, node: Node) -> datetime | None:

@@ -70,6 +70,14 @@ def state_of(node: Node) -> State | None:
     return state._replace(remedy=state.remedy.format(node=node.name, rescue=rescue_command(node)))
 
 
+def about_drain(node: Node | None) -> tuple[str, ...]:
+    """Return a note for the drain of a lost node; nothing for any other."""
+    state = state_of(node) if node else None
+    if state is None or state.outcome != LOST.outcome:
+        return ()
+    return (f"the node {state.words}, so evicted pods stay Terminating: {state.remedy}",)
+
+
 def of_node(view: View, moment: Moment, node: Node) -> tuple[Gate, ...]:
     """Return the state, and what happens next to pods and volumes; nothing when in service."""
     state = state_of(node)
@@ -93,6 +101,9 @@ def _gates(node: Node, state: State, found: Situation) -> tuple[Gate, ...]:
     since, message = None, f"node {node.name} {state.words}"
     if taints := taint_record.taints_of(node):
         since, message = taints[0].time_added, f"{message} ({', '.join(found.effects)})"
+        if (record := taint_record.record_of(node)) and record.at == since:
+            who = "the controller" if record.by == "controller" else "`unmoor rescue`"
+            message += f", set by {who}: {record.proof}"
     elif not node.is_ready and (ready := condition_of(node.status.conditions, "Ready")):
         since = ready.last_transition_time
     first = Gate("state", Result.INFO, message, remedy=state.remedy, since=since)
@@ -100,5 +111,8 @@ def _gates(node: Node, state: State, found: Situation) -> tuple[Gate, ...]:
         return (first,)  # a kubelet that runs stops its pods and unmounts their volumes
     said = list(outlook(found))
     if not found.effects and any(one.deleted_at for one in found.pods):
-        said.append("a deleted pod stays Terminating, with its volumes: waiting does not free it")
+        said.append(
+            "a deleted pod is not gone: it stays Terminating and keeps its volumes, "
+            "so waiting does not free it"
+        )
     return (first, *(Gate("next", Result.INFO, one) for one in said))

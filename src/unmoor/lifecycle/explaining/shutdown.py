@@ -73,6 +73,8 @@ def _graceful(view: View, node: Node, overrides: Overrides) -> ShutdownExplanati
         f"A shutdown of node {node.name} stops {counted(len(planned.pods), 'pod')} in up to "
         f"{planned.total_s}s; {f'{short} may be' if short else 'none is'} cut off."
     )
+    if any(preview.early_plugins(view, node, planned)):
+        answer += " A CSI node plugin stops too early."
     outcome = "at-risk" if problems else "graceful"
     return ShutdownExplanation(subject, outcome, answer, problems, facts, schedule=planned)
 

@@ -23,7 +23,10 @@ RAISE_LIMIT = (
     "names the file that sets it"
 )
 MORE_TIME = "lengthen the phase, or give the pod the priority of a longer one"
-LATER_PHASE = "give the plugin the priority of a later phase, such as system-node-critical"
+LATER_PHASE = (
+    "give the plugin a higher priority than those pods, such as system-node-critical, and add a "
+    "phase for that priority if there is none"
+)
 
 
 class Overrides(msgspec.Struct, frozen=True):

@@ -87,7 +87,10 @@ def _before_taint(
     view: View, node: Node, request: Request, beat: power.Heartbeat, moment: Moment
 ) -> Progress:
     if node.is_ready:
-        why = "the node is Ready; to empty a running node, use `unmoor drain`"
+        why = (
+            "the node is Ready; if it has just gone down, try again in a minute, when Kubernetes "
+            "has noticed. To empty a running node, use `unmoor drain`"
+        )
         return Progress(State.REFUSED, (Check("node-not-ready", "failed", why),))
     checks = [Check("node-not-ready", "ok", "the node is not Ready")]
     if beat.has_renewed:
