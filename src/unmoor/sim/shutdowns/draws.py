@@ -53,6 +53,7 @@ OUTCOMES = (
     "tainted",
     "tainted on proof from fencing",
     "tainted after power-on",
+    "tainted after the last power cut",
     "untainted when Ready",
     "untainted before Ready",
     "dead pod force deleted",

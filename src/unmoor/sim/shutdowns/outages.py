@@ -102,10 +102,14 @@ class Outages:
 
     # Power and network.
 
-    async def _power_cut(self, name: str) -> None:
+    async def power_off(self, name: str) -> None:
+        """Cut the power of the machine of that name."""
         self._note(name, "power cut")
         with suppress(ApiError):  # the cloud has forgotten the machine
             await self._world.machines.power_off(name)
+
+    async def _power_cut(self, name: str) -> None:
+        await self.power_off(name)
         await self._stay_off(name)
 
     async def _stay_off(self, name: str) -> None:

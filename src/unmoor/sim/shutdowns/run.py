@@ -1,7 +1,8 @@
 """One seed, one shutdown world, and what must finally hold in it.
 
-The calm has two parts. While machines that are off stay off, the automation must free their
-stateful pods. Then all are powered on: stateful pods run, locks are held, and no mark is left.
+The calm has three parts. While machines that are off stay off, the automation must taint their
+nodes and free their stateful pods. Then all are powered on: stateful pods run, locks are held, and
+no mark is left. Last, one machine loses power for good, because the first part may have had none.
 
 Must not: know any adapter, or import policy or lifecycle.
 """
@@ -96,22 +97,55 @@ class _ShutdownRun(Run):
         await super()._calm()
         self._outages.calm()
         await self._world.clock.sleep(HALTED_S)
-        if self._draw.settings[draws.AUTOMATION] == "true":
-            await self._until(lambda: not any(self._stranded()), RESCUE_LIMIT_S)
-            for pod, node in self._stranded():
-                message = f"pod {pod} is still bound to {node}, which is powered off"
-                self._checkers.breach("stateful-pods-leave-dead-nodes", message, NODES.ref(node))
+        if self._is_automated:
+            await self._await_rescues()
         await self._outages.repair()
 
-    def _stranded(self) -> Iterator[tuple[str, str]]:
-        """(pod, node), except where a person has taken over (R75)."""
-        for node in filter(self._truth.is_ours, self._truth.all("Node")):
-            name = true.name(node)
-            is_off = phase(self._truth.get("Instance", name)) == "Stopped"
-            if is_off and name not in self._outages.overridden:
-                for pod in self._truth.pods_on(name):
-                    if true.controller_of(pod).get("kind") == "StatefulSet":
-                        yield true.name(pod), name
+    async def _settle(self) -> None:
+        await super()._settle()
+        nodes = self._our_nodes()
+        if nodes and self._is_automated and not self._checkers.breaches:
+            name = max(nodes, key=lambda one: len(self._stateful_pods(one)))
+            self._outages.overridden.clear()  # every mark is gone, so the automation is in charge
+            await self._outages.power_off(name)
+            await self._until(lambda: self._is_stopped(name), HALTED_S)
+            await self._await_rescues()
+            if taints(self._truth.get("Node", name)):
+                self._rules.count("tainted after the last power cut")
+
+    @property
+    def _is_automated(self) -> bool:
+        return self._draw.settings[draws.AUTOMATION] == "true"
+
+    def _our_nodes(self) -> list[str]:
+        return [true.name(one) for one in self._truth.all("Node") if self._truth.is_ours(one)]
+
+    def _is_stopped(self, name: str) -> bool:
+        return phase(self._truth.get("Instance", name)) == "Stopped"
+
+    def _stateful_pods(self, name: str) -> list[str]:
+        return [
+            true.name(pod)
+            for pod in self._truth.pods_on(name)
+            if true.controller_of(pod).get("kind") == "StatefulSet"
+        ]
+
+    async def _await_rescues(self) -> None:
+        await self._until(lambda: not any(self._unrescued()), RESCUE_LIMIT_S)
+        for rule, message, ref in self._unrescued():
+            self._checkers.breach(rule, message, ref)
+
+    def _unrescued(self) -> Iterator[tuple[str, str, Ref]]:
+        """What is left to do for stopped machines, except where a person has taken over (R75)."""
+        for name in filter(self._is_stopped, self._our_nodes()):
+            if name in self._outages.overridden:
+                continue
+            ref = NODES.ref(name)
+            if not taints(self._truth.get("Node", name)):
+                yield "dead-nodes-are-tainted", f"node {name} is powered off and not tainted", ref
+            for pod in self._stateful_pods(name):
+                message = f"pod {pod} is still bound to {name}, which is powered off"
+                yield "stateful-pods-leave-dead-nodes", message, ref
 
     def _unsettled(self) -> list[tuple[str, str, Ref]]:
         return [*self._unsettled_nodes(), *super()._unsettled(), *self._missing_pods()]
