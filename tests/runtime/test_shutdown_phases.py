@@ -70,6 +70,31 @@ async def test_30_and_10_seconds_give_regular_pods_20_and_critical_pods_10() -> 
     assert (rig.kills, rig.times("release")) == ([(0, "web", 20), (20, "dns", 10)], [30])
 
 
+@pytest.mark.parametrize(
+    ("seconds", "kills"),
+    [
+        (
+            {100000: 10, 10000: 180, 1000: 120, 0: 60},
+            [(0, "unset", 60), (60, "c", 120), (180, "b", 180), (360, "a", 10)],
+        ),
+        (
+            {100000: 300, 1000: 120, 0: 60},
+            [(0, "unset", 60), (60, "b", 120), (60, "c", 120), (180, "a", 300)],
+        ),
+    ],
+    ids=["dense", "sparse"],
+)
+@in_virtual_time
+async def test_a_priority_table_is_run_as_written(seconds: dict[int, int], kills: object) -> None:
+    pods = [pod("a", 100000), pod("b", 10000), pod("c", 1000), pod("unset")]
+    total_s = sum(seconds.values())
+    async with Rig(table(seconds), pods, total_s).running() as rig:
+        rig.node.stop_s = dict.fromkeys(rig.node.pods, 999)
+        await rig.signal(999)
+
+        assert (rig.kills, rig.times("release")) == (kills, [total_s])
+
+
 @in_virtual_time
 async def test_shd_1_a_kill_that_overruns_does_not_hold_the_next_bucket() -> None:
     rig = Rig(table({1: 10, 2: 20}), [pod("a", 1), pod("b", 2)])
