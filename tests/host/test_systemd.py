@@ -28,7 +28,6 @@ def test_states_arrive_as_systemd_reads_them(manager: tuple[socket.socket, str])
     listening, address = manager
     notifier = Notifier({"NOTIFY_SOCKET": address})
 
-    assert notifier.is_listening
     assert notifier.ready()
     assert listening.recv(4096) == b"READY=1"
     assert notifier.status("draining node/a:\n3 pods left")

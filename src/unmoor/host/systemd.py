@@ -32,11 +32,6 @@ class Notifier:
         self.watchdog_s = _seconds(environ.get("WATCHDOG_USEC", "")) if is_for_us else None
         """We are killed when silent for this long; None: nobody watches."""
 
-    @property
-    def is_listening(self) -> bool:
-        """Somebody asked to be notified."""
-        return bool(self._address)
-
     def ready(self) -> bool:
         """Say that the start is complete: units ordered after ours begin now."""
         return self._send("READY=1")

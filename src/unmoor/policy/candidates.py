@@ -158,7 +158,7 @@ def _holding(roster: Roster, candidate: Candidate, method: Method) -> Iterator[V
     if errors:
         message = f"its provisioner is not valid: {errors[0]}"
         yield _blocked(node, machine, method, Reason.PROVISIONER_INVALID, message)
-    if words := _is_shutting_down(view, node, moment):
+    if words := _why_held_by_shutdown(view, node, moment):
         yield _blocked(node, machine, method, Reason.SHUTTING_DOWN, words)
     coming = nomination.nominated_for(view, node, moment)
     if coming is not None:
@@ -170,7 +170,7 @@ def _holding(roster: Roster, candidate: Candidate, method: Method) -> Iterator[V
         yield left_alone
 
 
-def _is_shutting_down(view: View, node: Node, moment: Moment) -> str:
+def _why_held_by_shutdown(view: View, node: Node, moment: Moment) -> str:
     """A reboot is no reason to remove a node. One that stays off must not be kept for ever."""
     if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
         return "it is shutting down"

@@ -64,7 +64,8 @@ class Remover:
             if direct_rules.is_claimed(now):
                 body = effects.releasing_cordon(now)
                 await self._patch(now, body)
-                said = "is uncordoned again" if "spec" in body else "stays cordoned: it shuts down"
+                kept = "stays cordoned because it is shutting down"
+                said = "is uncordoned again" if "spec" in body else kept
                 self._note(f"node {now.name} {said}")
 
         async def attempt(node: Node) -> None:

@@ -18,6 +18,7 @@ from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.kinds import BUDGETS, DEPLOYMENTS, JOBS, KINDS, PODS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.pod import Pod
+from unmoor.model.workload import WorkloadSpec
 from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import Actor, Key, Stage
 from unmoor.sim.actors.owners import scaled
@@ -165,8 +166,8 @@ def _status(counts: tuple[int, ...], forgotten: list[str], moment: Moment) -> JS
 
 def _size(owner: Any) -> int:
     """How many pods an owner wants."""
-    if hasattr(owner.spec, "replicas"):
-        return 1 if owner.spec.replicas is None else owner.spec.replicas
+    if isinstance(owner.spec, WorkloadSpec):
+        return owner.spec.desired
     return owner.spec.parallelism or 1
 
 

@@ -59,7 +59,7 @@ class ReplicaSets(OwnerActor):
         owner = self.store.get(REPLICA_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
-        wanted = _wanted(owner.spec.replicas)
+        wanted = owner.spec.desired
         pods = self.pods_of(owner)
         if len(pods) < wanted:
             await self._add(owner, wanted - len(pods))
@@ -124,14 +124,14 @@ class Deployments(OwnerActor):
         sets = sorted(self._sets(owner), key=_revision)
         if not sets:
             return ""
-        wanted = _wanted(owner.spec.replicas)
+        wanted = owner.spec.desired
         active = [one for one in sets if one.spec.replicas != 0]
         chosen = active[0] if len(active) == 1 else sets[-1]
         size, marks = wanted, {DESIRED: str(wanted)}
         if len(active) > 1:
             known = sets[-1].metadata.annotations.get(DESIRED, "")
             more = wanted - int(known) if known.isdigit() else 0
-            size = max(_wanted(chosen.spec.replicas) + more, 0)
+            size = max(chosen.spec.desired + more, 0)
         if chosen.spec.replicas != size:
             body = {"metadata": {"annotations": marks}, "spec": {"replicas": size}}
             await self.stage.patch(chosen, body)
@@ -141,7 +141,7 @@ class Deployments(OwnerActor):
         """Bring the set of this template closer to its size, or else others; return its name."""
         mark = digest(spec["template"])
         name = f"{owner.name}-{mark}"
-        wanted = _wanted(owner.spec.replicas)
+        wanted = owner.spec.desired
         current = self.store.get(REPLICA_SETS, name, owner.namespace)
         if current is None and (current := await self._alike(owner, spec["template"])) is not None:
             name = current.name
@@ -151,7 +151,7 @@ class Deployments(OwnerActor):
         olds = [one for one in sets if one.name != name]
         if limits.is_recreate and await self._clear(olds):
             return name
-        there = 0 if current is None else _wanted(current.spec.replicas)
+        there = 0 if current is None else current.spec.desired
         size = rollout.newest_size(wanted, limits, there, [_standing(one) for one in olds])
         if current is None:
             body = _replica_set(owner, name, mark, spec)
@@ -212,7 +212,7 @@ class Deployments(OwnerActor):
             "updatedReplicas": updated,
             "readyReplicas": ready,
             "availableReplicas": ready,
-            "unavailableReplicas": max(_wanted(owner.spec.replicas) - ready, 0),
+            "unavailableReplicas": max(owner.spec.desired - ready, 0),
             "observedGeneration": owner.metadata.generation,
             "terminatingReplicas": sum(self.terminating(one) for one in sets),
             "conditions": self._conditions(owner, spec, name, sets, moment),
@@ -227,7 +227,7 @@ class Deployments(OwnerActor):
         self, owner: Deployment, spec: JSON, name: str, sets: list[ReplicaSet], moment: Moment
     ) -> list[JSON]:
         """Whether enough pods are ready, and whether the newest set has replaced all others."""
-        wanted = _wanted(owner.spec.replicas)
+        wanted = owner.spec.desired
         ready = sum(one.status.ready_replicas for one in sets)
         available = ("Available", "True", "MinimumReplicasAvailable")
         has = "has"
@@ -267,10 +267,6 @@ def _revision(one: ReplicaSet) -> int:
     return int(text) if text.isdigit() else 0
 
 
-def _wanted(replicas: int | None) -> int:
-    return 1 if replicas is None else replicas
-
-
 def _dispensable(pod: Pod) -> tuple[bool, bool, int, str]:
     """Which pod goes first: unbound, not ready, cheap to delete, then by name."""
     cost = pod.metadata.annotations.get(names.POD_DELETION_COST, "0")
@@ -280,13 +276,13 @@ def _dispensable(pod: Pod) -> tuple[bool, bool, int, str]:
 
 def _standing(one: ReplicaSet) -> Standing:
     """As its status says, which may be late: more than its size has are not counted on."""
-    size = _wanted(one.spec.replicas)
+    size = one.spec.desired
     return Standing(one.name, size, min(size, one.status.ready_replicas))
 
 
 def _marks(owner: Deployment, limits: Bounds, revision: int) -> dict[str, str]:
     """What the newest set is annotated with: its revision, its size, and what its owner says."""
-    wanted = _wanted(owner.spec.replicas)
+    wanted = owner.spec.desired
     said = {k: v for k, v in owner.metadata.annotations.items() if k not in _NOT_COPIED}
     sizes = {DESIRED: str(wanted), MOST: str(wanted + limits.surge)}
     return {**said, REVISION: str(revision), **sizes}

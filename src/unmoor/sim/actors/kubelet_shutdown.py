@@ -17,7 +17,7 @@ import msgspec
 from unmoor.lifecycle.effects import Publish
 from unmoor.lifecycle.shutdown import protocol
 from unmoor.lifecycle.shutdown.protocol import Notice
-from unmoor.model.base import JSON, Object, condition_of
+from unmoor.model.base import JSON, Object
 from unmoor.model.kinds import NODES, PODS, ref_of
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -88,14 +88,14 @@ class KubeletShutdown:
     async def announce(self) -> None:
         """Set Ready to False (R21)."""
         node = await self._live_node()
-        if not _says_shutdown(node):
+        if not status.is_announced_by_kubelet(node):
             await self._post(node, status.not_ready(self._stage.clock.now().wall))
             await self._publish_readiness("NodeNotReady")
 
     async def withdraw(self) -> None:
         """Set Ready to True, if it is False because of a shutdown."""
         node = await self._live_node()
-        if _says_shutdown(node):
+        if status.is_announced_by_kubelet(node):
             ready = hollow.ready_condition(self._stage.clock.now().wall, is_ready=True)
             await self._post(node, {"status": {"conditions": [ready]}})
             await self._publish_readiness("NodeReady")
@@ -186,8 +186,3 @@ class KubeletShutdown:
 
     async def _post(self, obj: Object, body: JSON) -> None:
         await self._stage.patch(obj, body, how="strategic", subresource="status")
-
-
-def _says_shutdown(node: Node) -> bool:
-    ready = condition_of(node.status.conditions, "Ready")
-    return ready is not None and ready.message == status.NOT_READY_MESSAGE

@@ -49,7 +49,7 @@ class StatefulSets(OwnerActor):
             return None
         spec = await self.spec_of(owner)
         marks = await self._revisions.marks(owner, spec["template"])
-        wanted = 1 if owner.spec.replicas is None else owner.spec.replicas
+        wanted = owner.spec.desired
         is_ordered = spec.get("podManagementPolicy", "OrderedReady") != "Parallel"
         there = {pod.name: pod for pod in self.store.pods_of(owner.uid)}
         marked = {**spec, "template": with_labels(spec["template"], {MARK: marks.newest})}
