@@ -26,6 +26,7 @@ from unmoor.runtime.loop import CONCURRENT_KEYS_MAX
 from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.story import Record
 from unmoor.sim import manifests
+from unmoor.sim.actors.attacher import AttacherDelays
 from unmoor.sim.world import Delays, Process, World
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
@@ -47,7 +48,9 @@ async def elapse(world: World, seconds: float) -> None:
 
 
 @asynccontextmanager
-async def story(*, is_automatic: bool = True) -> AsyncIterator[Story]:
+async def story(
+    *, attacher: AttacherDelays = AttacherDelays(), is_automatic: bool = True
+) -> AsyncIterator[Story]:
     acts: asyncio.Queue[Record] = asyncio.Queue()
     crashes = []
 
@@ -60,7 +63,7 @@ async def story(*, is_automatic: bool = True) -> AsyncIterator[Story]:
         0,
         cloud=lambda api: SimulatedCloud(api, TYPES),
         types=TYPES_BY_NAME,
-        delays=Delays(kubelet=QUICK.kubelet),
+        delays=Delays(kubelet=QUICK.kubelet, attacher=attacher),
     ) as world:
         unmoor = Process(world, Options(lease=None), observers=(observe,))
         stage = Stage(world.api, world.clock, world.cloud, unmoor, lambda: asyncio.sleep(0))
@@ -135,7 +138,8 @@ async def test_r20_the_node_of_a_dead_machine_frees_its_volumes_first(
 async def test_a_machine_is_terminated_after_its_volume_is_detached(
     within_s: int, *, is_on: bool
 ) -> None:
-    async with story(is_automatic=not is_on) as (world, _, db, _):
+    slow = AttacherDelays(detach_s=(15, 15))  # a quick detach is over before the drain is
+    async with story(attacher=slow, is_automatic=not is_on) as (world, _, db, _):
         await db.power(is_on=is_on)
         await db.stage.delete(kinds.NODES.ref(db.node))
         is_told = False
