@@ -22,7 +22,7 @@ def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int)
     assert (found.run, found.run_price) == (found.planned, found.planned_price)
 
 
-@pytest.mark.parametrize("seed", [*range(16), 72, 86])  # these two have ephemeral volumes
+@pytest.mark.parametrize("seed", [*range(16), 72, 86, 242])  # ephemeral volumes; returning pods
 def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare()
     assert found.run[0] == found.planned[0]

@@ -31,6 +31,12 @@ SHARE = 0.3
 FAMILY = "karpenter.k8s.aws/instance-family"
 
 
+def generated(mix: Mix) -> list[JSON]:
+    """The objects of ``unmoor sim cluster``."""
+    items: list[JSON] = json.loads(json.dumps(as_list(generate(mix))))["items"]
+    return items
+
+
 def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
     """A cluster of ``unmoor sim cluster``: ``--hard`` for an odd seed, else 6 to 16 nodes.
 
@@ -42,7 +48,7 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
     # Many small workloads: of a few large ones, each would have every constraint.
     realistic = Mix(seed=seed, nodes=size, pods=5 * size, replicas=4, batch=0.0, largest=0.4)
     mix = hard(seed) if seed % 2 else realistic
-    items: list[JSON] = json.loads(json.dumps(as_list(generate(mix))))["items"]
+    items = generated(mix)
     nodes = {one["metadata"]["name"]: one for one in items if one["kind"] == "Node"}
     pools = [one for one in items if one["kind"] == "Provisioner"]
     machines = [one for one in items if one.get("status", {}).get("nodeName") in nodes]

@@ -10,22 +10,28 @@ from tempfile import TemporaryDirectory
 
 from tests.app.small_dumps import surveyed
 from tests.plans.against_run import TOLERANCE, WAIT_S, Trial
-from tests.plans.dumps import random_dump
+from tests.plans.dumps import generated, random_dump
 from unmoor.lifecycle.planning.sequence import Scope
+from unmoor.sim.clusters.mix import Mix
 
 
 def main() -> None:
     parser = ArgumentParser("python -m tests.plans.sweep", description=__doc__)
     parser.add_argument("seeds", type=int, help="how many seeds")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
+    parser.add_argument("--nodes", type=int, help="use `unmoor sim cluster` with so many nodes")
     parser.add_argument("--bound", action="store_true", help="the scheduler binds as planned")
     parser.add_argument("--pending", action="store_true", help="keep the pending pods")
     parser.add_argument("--cold", action="store_true", help="the controller has not run before")
     parser.add_argument("--wait", type=float, default=WAIT_S, help="as for plan, in seconds")
     given, counts = parser.parse_args(), Counter[str]()
     for seed in range(given.first, given.first + given.seeds):
+        if given.nodes:
+            items = generated(Mix(seed=seed, nodes=given.nodes))
+        else:
+            items = random_dump(seed, has_pending=given.pending)
         with TemporaryDirectory() as directory:
-            survey = surveyed(Path(directory), *random_dump(seed, has_pending=given.pending))
+            survey = surveyed(Path(directory), *items)
         trial = Trial(survey, is_bound=given.bound, is_warm=not given.cold)
         try:
             found = trial.compare(Scope(wait_s=given.wait))
