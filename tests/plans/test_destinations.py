@@ -9,11 +9,11 @@ import pytest
 from tests.app.small_dumps import kept, node, pod, surveyed
 from tests.plans.against_run import Trial
 from tests.plans.dumps import random_dump
+from unmoor.lifecycle.planning.destinations import NODES_MAX
 from unmoor.lifecycle.planning.document import Command
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model.base import JSON
-from unmoor.policy.binding import NODES_MAX
 
 
 def _command(directory: Path, *objects: JSON) -> Command:
@@ -34,10 +34,10 @@ def test_the_emptiest_node_wins_where_all_are_scored(tmp_path: Path, nodes: int,
     assert _moves(command) == {"web-0": to}
 
 
-def test_pods_stay_packed_when_spreading_leaves_one_without_a_node(tmp_path: Path) -> None:
-    pods = [pod("api-0", "old", "900m"), pod("db-0", "old", "900m"), pod("web-0", "old", "1800m")]
-    command = _command(tmp_path, kept("a"), kept("b"), *pods)
-    assert _moves(command) == {"web-0": "a", "api-0": "b", "db-0": "b"}
+def test_a_pod_that_spreading_leaves_without_a_node_is_placed_first(tmp_path: Path) -> None:
+    pods = [pod("api-0", "old", "800m"), pod("db-0", "old", "800m"), pod("web-0", "old", "1800m")]
+    command = _command(tmp_path, kept("a"), kept("b"), *pods, pod("x-0", "old", "100m"))
+    assert _moves(command) == {"web-0": "a", "api-0": "b", "db-0": "b", "x-0": "b"}
     assert [one.pod for one in command.risks if one.kind == "may-stay-pending"] == ["default/web-0"]
 
 

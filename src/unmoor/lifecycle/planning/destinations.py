@@ -26,10 +26,15 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import methods, steering
-from unmoor.policy.binding import NODES_MAX, Binding, waves_of
+from unmoor.policy.binding import Binding, waves_of
 from unmoor.policy.command import Command
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Simulation
+
+NODES_MAX = 500
+"""Scoring each pod on more nodes would take longer than the rest of the plan."""
+ATTEMPTS = 4
+"""Pods that found no node by the scores are placed first in the next attempt."""
 
 
 class Destinations:
@@ -47,7 +52,7 @@ class Destinations:
         """Return the command with its pods where the scheduler would put them.
 
         ``look``: the one that proposed it. The command is returned as it is in a cluster of more
-        than ``NODES_MAX`` nodes, and when one of its pods would find no node this way.
+        than ``NODES_MAX`` nodes, and when one of its pods finds no node in any attempt.
         """
         self.stranded = frozenset()
         if not self._is_on or len(self._world.all(kinds.NODES)) > NODES_MAX:
@@ -65,14 +70,24 @@ class Destinations:
         # Ties go to the first, and must not depend on how replacements are named.
         places = sorted(simulation.scene.places, key=lambda one: one.name in world.launched)
         places = [_schedulable(look.view, one) for one in places]
-        places += [some[0].place for some in variants.values()]
-        after = Floor.of(look.view, (one for one in places if one.name not in going), self._usage)
-        during = Floor.of(look.view, map(self._scored, places), self._usage)
-        binding = Binding(after, during, variants)
+        places += [some[0] for some in variants.values()]
         is_by_size = any(row.is_for_price for row in methods.rows({command.method}))
         waves = waves_of(look.view, going, command.plan.placements, is_by_size=is_by_size)
-        self.stranded = frozenset(pod.key for pod in binding.bind_all(waves))
-        if self.stranded:
+        for _ in range(ATTEMPTS):
+            after = Floor.of(
+                look.view, (one for one in places if one.name not in going), self._usage
+            )
+            during = Floor.of(look.view, map(self._scored, places), self._usage)
+            empty = {
+                name: [Standing(one, world) for one in some] for name, some in variants.items()
+            }
+            binding = Binding(after, during, empty)
+            if not (left := binding.bind_all(waves)):
+                break
+            keys = frozenset(pod.key for pod in left)
+            self.stranded = self.stranded or keys
+            waves = [left, *([pod for pod in wave if pod.key not in keys] for wave in waves)]
+        else:
             return command
         machines = {node.name: name for name, node in come.items()}
         placements = {pod: machines.get(to, to) for pod, to in binding.placements.items()}
@@ -114,7 +129,7 @@ def _schedulable(view: View, place: Place) -> Place:
     )
 
 
-def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -> list[Standing]:
+def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -> list[Place]:
     """The empty replacement as each type that the cloud may pick; the expected one first."""
     template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
     types = {**simulation.types, **{one.name: one for one in template.types}}
@@ -125,5 +140,5 @@ def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
         variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
-        found.append(Standing(made_of(Sources(variant, None, ()), daemons).place, view))
+        found.append(made_of(Sources(variant, None, ()), daemons).place)
     return found
