@@ -92,7 +92,7 @@ BUGS = {
         "if isinstance(link.stage, Watching):",
         "if False:",
         "the-lock-is-held-again",
-        14,
+        25,
     ),
     "pod GC needs no taint": Bug(
         "policy/shutdown/controller_manager.py",
