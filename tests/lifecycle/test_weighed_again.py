@@ -74,11 +74,15 @@ def replacing_two(price: float) -> World:
     return world
 
 
-@pytest.mark.parametrize(("price", "pays"), [(0.3, False), (0.15, True)])
+@pytest.mark.parametrize(
+    ("price", "pays", "is_emptied"), [(0.3, False, False), (0.3, False, True), (0.15, True, False)]
+)
 def test_when_fewer_go_than_a_machine_came_for_it_must_still_be_cheaper(
-    price: float, *, pays: bool
+    price: float, *, pays: bool, is_emptied: bool
 ) -> None:
     world = replacing_two(price)
+    if is_emptied:
+        world.change(world.view.pods_on("a")[0], status__phase="Succeeded")
     labels = {names.INSTANCE_TYPE: "between", names.ZONE: "test-zone-1"}
     labels[names.CAPACITY_TYPE] = names.ON_DEMAND
     machine = world.view.machine(command(world).spec.replacements[0].name)
@@ -94,5 +98,6 @@ def test_when_fewer_go_than_a_machine_came_for_it_must_still_be_cheaper(
     assert first.phase is DisruptionPhase.CANCELLED
     assert "of its 2 nodes only 1 would go, which cost 0.2 USD/h" in first.status.message
     assert "what came for them costs 0.3 USD/h" in first.status.message
-    assert is_free(world)
-    assert deleted_nodes(world) == ["new"]
+    assert deleted_nodes(world)[0] == "new"
+    if not is_emptied:  # an empty node goes by a later command
+        assert (is_free(world), deleted_nodes(world)) == (True, ["new"])

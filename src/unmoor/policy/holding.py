@@ -27,8 +27,10 @@ _NOT_BEGUN = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
 def is_simple(command: Disruption, nodes: Sequence[Candidate]) -> bool:
-    """True when nobody has to find a place, and no machine is to come for nobody."""
-    is_bought = bool(command.spec.replacements) and command.phase in _NOT_BEGUN
+    """True when nobody has to find a place, and no replacement has to be justified again."""
+    row = methods.row_of(command)
+    may_not_pay = bool(command.status.left_out) and row is not None and row.pays is not None
+    is_bought = bool(command.spec.replacements) and (command.phase in _NOT_BEGUN or may_not_pay)
     return not (is_bought or any(one.pods for one in nodes))
 
 
