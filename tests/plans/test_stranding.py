@@ -96,6 +96,27 @@ def test_pods_that_keep_to_one_zone_under_a_budget_are_not_sent_to_another(tmp_p
     assert trial.compare().is_equal
 
 
+@pytest.mark.parametrize(("waiting", "is_held"), [("api-0", True), ("db-1", False)])
+def test_a_pending_pod_of_another_workload_would_take_the_zone(
+    tmp_path: Path, waiting: str, *, is_held: bool
+) -> None:
+    apart = {"podAntiAffinity": near("db", names.ZONE)["podAffinity"]}
+    zone = {names.ZONE: "us-east-1a"}
+    rival = pod(waiting, "", affinity=apart, nodeSelector=zone)
+    refused = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+    rival["status"] = {"phase": "Pending", "conditions": [refused]}
+    why = why_old_stays(tmp_path, pod("db-0", "old", nodeSelector=zone), rival)
+    assert "db-0 would stay Pending: pod default/api-0" in why if is_held else not why
+
+
+def test_no_replacement_is_launched_that_the_cordon_would_give_to_a_pending_sibling(
+    tmp_path: Path,
+) -> None:
+    trial = Trial(surveyed(tmp_path, *random_dump(3, has_pending=True)), is_bound=True)
+    assert trial.compare().is_equal
+    assert {one.phase for one in trial.commands.values()} == {"Succeeded"}
+
+
 def test_a_drifted_node_that_is_held_says_why(tmp_path: Path) -> None:
     survey = surveyed(tmp_path, *random_dump(195))
     scope = Scope(methods=frozenset({Method.DRIFT}))

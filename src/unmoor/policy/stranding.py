@@ -1,11 +1,12 @@
-"""Would the scheduler separate a moved pod from the peers that it requires?
+"""Would the scheduler leave a moved pod Pending, although the simulation has a place for it?
 
 The simulation proves that some placement exists. kube-scheduler binds one pod at a time, and may
 put a peer where the pod that needs it by required affinity cannot follow, or fill the room beside
 it. So such a removal is played once more by the default scores, without steering taints, up to
-``NODES_MAX`` nodes. And a PodDisruptionBudget may keep the peer on its cordoned node.
+``NODES_MAX`` nodes. A PodDisruptionBudget may keep the peer on its cordoned node. And a pod that is
+Pending only because of a moved pod may take its place first.
 
-Must not: know any method, or simulate anything where no moved pod has a required pod affinity.
+Must not: know any method, or simulate anything where no pod has such a constraint.
 """
 
 from __future__ import annotations
@@ -18,14 +19,15 @@ from unmoor.engine.plan import NewMachine
 from unmoor.engine.pricing import expected_of
 from unmoor.engine.scene import Place
 from unmoor.engine.scheduler.floor import Floor, Usage
-from unmoor.engine.selection import term_of
+from unmoor.engine.scheduler.placing import musts_of
+from unmoor.engine.selection import Selection, term_of
 from unmoor.engine.sites import given_value
-from unmoor.model import kinds, names
+from unmoor.model import kinds, names, taint
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import PodAffinityTerm
 from unmoor.model.snapshot import View
-from unmoor.policy import drain
+from unmoor.policy import drain, provisionable
 from unmoor.policy.binding import NODES_MAX, Binding, waves_of
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Refused, Removal
@@ -37,7 +39,7 @@ _EVICTED = "evicted pods"
 
 
 def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None:
-    """Say which pod would stay Pending away from its peer; None when none would.
+    """Say which pod would stay Pending, and why; None when none would.
 
     Unless the removal ``is_for_price``, a pod counts only if no new machine would take it either.
     """
@@ -45,14 +47,77 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
     if simulation is None:
         return None
     moved = [view.all(kinds.PODS)[key] for key in removal.plan.placements]
+    is_small = len(view.all(kinds.NODES)) <= NODES_MAX
+    if is_small and (why := _displaced(look, simulation, removal, moved)):
+        return Refused(Reason.NO_PLACE, why)
     if not any(map(_required, moved)):
         return None
     going = [one.node.name for one in removal.nodes]
     waves = waves_of(view, going, removal.plan.placements, is_by_size=is_for_price)
     why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
-    if not why and len(view.all(kinds.NODES)) <= NODES_MAX:
+    if is_small and not why:
         why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
     return Refused(Reason.NO_PLACE, why) if why else None
+
+
+def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
+    """Pending pods that the cordon or the eviction lets in are ahead in the scheduler's queue."""
+    view = look.view
+    rivals = _rivals(look, simulation, moved)
+    if not rivals:
+        return ""
+    going = [one.node.name for one in removal.nodes]
+    places = [
+        *simulation.scene.places,
+        *(_expected(simulation, one) for one in removal.plan.machines),
+    ]
+    staying = [one for one in places if one.name not in going]
+    cordoned = [
+        replace(one, is_cordoned=True, taints=(*one.taints, taint.CORDON))
+        for one in places
+        if one.name in going
+    ]
+    # A sibling that takes the place after the eviction leaves its workload as it was.
+    owners = [pod.metadata.controller for pod in moved if not pod.is_naked]
+    strangers = [pod for pod in rivals if pod.metadata.controller not in owners]
+    for nodes, pods in (([*staying, *cordoned], rivals), (staying, strangers)):
+        binding = Binding(Floor.of(view, nodes, Usage()), Floor.of(view, nodes, Usage()), {})
+        binding.bind_all([pods])
+        if not (bound := [pod for pod in pods if pod.key in binding.placements]):
+            continue
+        then = simulation.with_places(_with_bound(one, bound, binding) for one in places)
+        if refused := then.without(going).refused:
+            return (
+                f"pod {'/'.join(min(refused))} would stay Pending: pod {'/'.join(bound[0].key)}, "
+                "which podAntiAffinity or topology spread keeps Pending now, would be bound first "
+                "and leave it no place; relax that constraint, or remove the pending pods"
+            )
+    return ""
+
+
+def _rivals(look: Look, simulation: Simulation, moved: Sequence[Pod]) -> list[Pod]:
+    """The pending pods without a place that exclude a moved pod, or are excluded by one."""
+    view = look.view
+    pending = provisionable.find(view, look.moment).pending if moved else ()
+    if not pending:
+        return []
+    placed = {pod.key for one in simulation.scene.places for pod in one.pods}
+    avoided = [one for pod in moved for one in _avoided(view, pod)]
+    return [
+        pod
+        for pod in pending
+        if pod.key not in placed
+        and (
+            any(one.has(pod) for one in avoided)
+            or any(one.has(other) for one in _avoided(view, pod) for other in moved)
+        )
+    ]
+
+
+def _avoided(view: View, pod: Pod) -> list[Selection]:
+    """Whom its required anti-affinity and its hard topology spread count."""
+    wish = musts_of(pod, view)
+    return [*(one.selection for one in wish.apart), *(one.selection for one in wish.spreads)]
 
 
 def _deadlocked(view: View, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
