@@ -176,8 +176,8 @@ WHY = {
         "the engine first indexes every pod of the cluster, and places the pending ones"
     ),
     ("planning", "all of `unmoor plan` at 300 nodes"): (
-        "each command takes a search for several nodes, each blocker a plan of its own, and the "
-        "bound a linear program"
+        "each command takes a search for several nodes and the scheduler's scores for its pods, "
+        "each blocker a plan of its own, and the bound a linear program"
     ),
     ("engine-changed", "both"): (
         "these changes touch every fourth node, and who came and went there is found by comparing "
