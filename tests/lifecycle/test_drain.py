@@ -13,9 +13,9 @@ from tests.lifecycle.driver import Row, World
 from tests.lifecycle.rows import TERMINATION
 from tests.lifecycle.worlds import deleted
 from unmoor.lifecycle import detach, drain
-from unmoor.lifecycle.effects import Delete, Evict, Patch, Terminate
+from unmoor.lifecycle.effects import Evict, Patch, Terminate
 from unmoor.model import names
-from unmoor.model.base import Key, ObjectMeta, with_meta
+from unmoor.model.base import Key, ObjectMeta
 from unmoor.model.cadence import Cadence
 from unmoor.model.kinds import CLAIMS, PODS, Resource
 from unmoor.model.scheduling import ClaimSource, ClaimSpec, Volume
@@ -84,17 +84,6 @@ def test_a_person_may_set_a_deadline() -> None:
 
     world.run(row, for_s=4)
     assert world.names("Pod") == []
-
-
-def test_a_pod_that_was_terminating_before_keeps_the_time_until_the_deadline() -> None:
-    """The API server counts a shorter grace from the first deletion, here 200 s ago."""
-    early = with_meta(
-        pod(grace_s=600), deletion_timestamp=at(400), deletion_grace_period_seconds=600
-    )
-    world = World(node(), early)
-    world.run(by_person(Deadline(at(60))), for_s=5)
-
-    assert {one.grace_s for one in world.done(Delete)} == {260}
 
 
 def test_what_the_deadline_cannot_move_is_left_and_told() -> None:

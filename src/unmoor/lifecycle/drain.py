@@ -286,9 +286,9 @@ def _cut_short(order: Order, plan: Plan, moment: Moment) -> list[tuple[AnyEffect
     left_s = order.deadline.left_s(moment.wall)
     if left_s is None:
         return []
+    shortened_s = policy.shortened_s(left_s)
     cut: list[tuple[AnyEffect, Verdict]] = []
     for pod in (*plan.late, *plan.forced)[:CUT_MAX]:
-        shortened_s = policy.shortened_s(pod, left_s, moment)
         past = "" if pod.is_deleting else "; it is deleted past its disruption budget"
         verdict = report.hindrance(
             pod,

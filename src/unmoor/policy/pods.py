@@ -27,7 +27,7 @@ import msgspec
 from unmoor.model import taint
 from unmoor.model.base import Key
 from unmoor.model.kinds import KINDS, PODS
-from unmoor.model.moment import Moment, later
+from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
@@ -133,13 +133,6 @@ def waited_for(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple
 def stuck(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
     """Return the pods that should be gone and are not: no longer waited for, but reported."""
     return tuple(pod for pod in pods if standing_of(pod, moment, patience) is STUCK)
-
-
-def terminating_s(pod: Pod, moment: Moment) -> float:
-    """Seconds since its first deletion, from which the API server counts a shortened grace."""
-    if pod.gone_by is None:
-        return 0.0
-    return moment.since_s(later(pod.gone_by, -(pod.metadata.deletion_grace_period_seconds or 0)))
 
 
 def may_return(pod: Pod) -> bool:

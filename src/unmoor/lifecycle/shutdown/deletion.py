@@ -11,10 +11,9 @@ import math
 from collections.abc import Iterable
 
 from unmoor.lifecycle.shutdown.protocol import RETRY_S, Value
-from unmoor.model.moment import Moment, doubled_s
+from unmoor.model.moment import Moment, doubled_s, later
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
-from unmoor.policy.pods import terminating_s
 from unmoor.policy.shutdown import schedule
 
 PODS_AT_ONCE = 16
@@ -47,7 +46,10 @@ class Timing(Value):
         The API server counts it from the pod's first deletion, and makes it 1 s if it is over.
         """
         left_s = max(self.grace_s - int(moment.mono - self.began), 1)
-        return left_s + math.ceil(terminating_s(pod, moment))
+        if pod.gone_by is None:
+            return left_s
+        deleted_at = later(pod.gone_by, -(pod.metadata.deletion_grace_period_seconds or 0))
+        return left_s + math.ceil(moment.since_s(deleted_at))
 
 
 def begin(pod: Pod, override_s: int, moment: Moment) -> Timing:
