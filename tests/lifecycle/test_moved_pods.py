@@ -139,12 +139,14 @@ def test_r3_after_ten_minutes_it_is_given_up_and_told() -> None:
     assert world.events("DeprovisioningUnsettled")[0].is_warning
 
 
-def test_r3_an_unplaceable_pod_ends_the_wait() -> None:
+def test_r3_an_unplaceable_pod_ends_the_wait_once_the_scheduler_has_had_time_to_retry() -> None:
     nowhere = (condition("PodScheduled", "False", reason="Unschedulable"),)
     successor = pod("web-2", on="", phase="Pending", conditions=nowhere, created_at=at(0))
     world = moving(2, pod("web-1"), successor)
-    world.settle(DEPROVISIONING)
+    world.run(DEPROVISIONING, for_s=12)
+    assert command(world).phase is DisruptionPhase.SETTLING
 
+    world.run(DEPROVISIONING, for_s=5)
     assert command(world).phase is DisruptionPhase.SUCCEEDED
     assert "shop/web-2 fits nowhere" in command(world).status.message
     assert list(command(world).status.homeless.values()) == ["shop/web-2"]
@@ -154,7 +156,7 @@ def test_r3_an_unplaceable_pod_ends_the_wait() -> None:
 def test_r3_a_pod_that_was_pending_before_the_command_does_not_end_the_wait() -> None:
     nowhere = (condition("PodScheduled", "False", reason="Unschedulable"),)
     world = moving(2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=nowhere))
-    world.settle(DEPROVISIONING)
+    world.run(DEPROVISIONING, for_s=30)
 
     assert command(world).phase is DisruptionPhase.SETTLING
 

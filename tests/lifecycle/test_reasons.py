@@ -81,7 +81,10 @@ def inconsistent() -> tuple[World, Row, str]:
 def settling_given_up() -> tuple[World, Row, str]:
     nowhere = (builders.condition("PodScheduled", "False", reason="Unschedulable"),)
     lost = pod("web-2", on="", phase="Pending", conditions=nowhere, created_at=builders.at(0))
-    return moving(2, pod("web-1"), lost), DEPROVISIONING, "all"
+    world = moving(2, pod("web-1"), lost)
+    world.settle(DEPROVISIONING)
+    world.wait(15)
+    return world, DEPROVISIONING, "all"
 
 
 @pytest.mark.parametrize(

@@ -291,6 +291,7 @@ OURS = {
     "instance_look_s": 5,
     "terminate_again_s": 5,
     "cordon_quiet_s": 5,
+    "scheduler_retry_s": 15,
     "returning_retry_s": 600,
     "admitted_wait_s": 10,
     "drain_cut_off_s": 10,

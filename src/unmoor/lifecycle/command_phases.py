@@ -353,10 +353,14 @@ def _while_settling(view: View, command: Disruption, memory: Memory, moment: Mom
     left = settling.unsettled(view, command.moved, command.metadata.creation_timestamp)
     if not left:
         return Over()
-    if homeless := {one.owner.uid: one.unplaceable for one in left if one.unplaceable}:
-        return Over(f"not waited for: {left[0]}", homeless)
+    waited_s = moment.mono - memory.began_at
+    # Terminating pods may have been in the way, and kube-scheduler backs off for up to 10 s.
+    stuck = [one for one in left if one.unplaceable]
+    if stuck and waited_s >= view.settings.cadence.scheduler_retry_s:
+        homeless = {one.owner.uid: one.unplaceable for one in stuck}
+        return Over(f"not waited for: {stuck[0]}", homeless)
     limit_s = view.settings.cadence.moved_pods_limit_s
-    if moment.mono - memory.began_at >= limit_s:
+    if waited_s >= limit_s:
         return Over(f"not waited for any longer after {limit_s:g} s: {left[0]}")
     return Settling(left)
 
