@@ -48,6 +48,15 @@ def test_r1_consolidation_moves_only_as_many_tolerating_pods_as_can_leave_togeth
     assert ("tolerating the cordon" in str(plan["blockers"])) == (not first)
 
 
+def test_no_replacement_counts_on_a_device_that_only_some_nodes_of_its_type_have(
+    tmp_path: Path,
+) -> None:
+    items = random_dump(523, has_pending=True)
+    plan = planned(written(tmp_path, *items))
+    assert plan["commands"]
+    assert review(items, plan, catalogue()) == []
+
+
 def test_a_plan_says_when_the_drain_of_a_deleted_node_would_stall(tmp_path: Path) -> None:
     naked = (pod(f"web-{number}", "b", owner="") for number in range(2))
     dump = written(tmp_path, kept("a"), node("b"), budget("web", 1), *naked)

@@ -120,7 +120,9 @@ def _for_cluster(
                 names.OS: labels.get(names.OS, "linux"),
             },
         )
-        types[name] = replace(known, allocatable=_least_allocatable(those) or known.allocatable)
+        types[name] = replace(
+            known, allocatable=_least_allocatable(known, those) or known.allocatable
+        )
     return tuple(types.values())
 
 
@@ -137,15 +139,23 @@ def _in_zones(one: InstanceType, zones: Sequence[str]) -> InstanceType:
     return replace(one, offerings=offerings or one.offerings)
 
 
-def _least_allocatable(nodes: Sequence[Node]) -> dict[str, int]:
+def _least_allocatable(known: InstanceType, nodes: Sequence[Node]) -> dict[str, int]:
+    """A resource that the catalogue does not promise counts only if every Ready node has it."""
     least: dict[str, int] = {}
+    ready: list[dict[str, int]] = []
     for node in nodes:
         try:
             amounts = resources.parse_resources(node.status.allocatable)
         except QuantityError:
             continue
         least |= {name: min(one, least.get(name, one)) for name, one in amounts.items() if one > 0}
-    return least
+        if node.is_ready and amounts:
+            ready.append(amounts)
+    return {
+        name: amount
+        for name, amount in least.items()
+        if name in known.allocatable or all(one.get(name) for one in ready)
+    }
 
 
 def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[InstanceType]:
