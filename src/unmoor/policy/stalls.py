@@ -3,7 +3,7 @@
 A budget recovers from an eviction when the pod's successor is ready. A naked pod has none (R69).
 Pods that tolerate the cordon may keep coming back, and then can only leave all at once (R1).
 
-Must not: judge a budget that allows nothing already (``candidates``).
+Must not: say whether a budget refuses one pod now (``drain.is_held``).
 """
 
 from __future__ import annotations

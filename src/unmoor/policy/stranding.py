@@ -66,7 +66,7 @@ def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequ
     rivals = _rivals(look, simulation, moved)
     if not rivals:
         return ""
-    going = [one.node.name for one in removal.nodes]
+    going, usage = [one.node.name for one in removal.nodes], Usage()
     places = [
         *simulation.scene.places,
         *(_expected(simulation, one) for one in removal.plan.machines),
@@ -81,7 +81,7 @@ def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequ
     owners = [pod.metadata.controller for pod in moved if not pod.is_naked]
     strangers = [pod for pod in rivals if pod.metadata.controller not in owners]
     for nodes, pods in (([*staying, *cordoned], rivals), (staying, strangers)):
-        binding = Binding(Floor.of(view, nodes, Usage()), Floor.of(view, nodes, Usage()), {})
+        binding = Binding(Floor.of(view, nodes, usage), Floor.of(view, nodes, usage), {})
         binding.bind_all([pods])
         if not (bound := [pod for pod in pods if pod.key in binding.placements]):
             continue
