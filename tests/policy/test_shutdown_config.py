@@ -154,3 +154,10 @@ def test_any_document_gives_a_usable_table_or_the_feature_is_off(document: objec
     assert not (parsed.errors and buckets)
     assert all(one.period_s >= 0 for one in buckets)
     assert list(buckets) == sorted(buckets, key=lambda one: one.priority)
+
+
+def test_a_number_too_large_to_print_is_an_error_like_any_other() -> None:
+    huge = 16**5000
+    parsed = parse({T: huge, "featureGates": [huge], **listed((huge, 1))})
+    assert len(parsed.errors) == 3
+    assert not parsed.config.is_active

@@ -111,7 +111,7 @@ def _document(flag: str, path: Path, errors: list[str]) -> dict[str, object]:
         if not isinstance(document, dict):
             why = "it is not a mapping"
         elif document.get("kind", "KubeletConfiguration") != "KubeletConfiguration":
-            why = f"its kind is {document['kind']!r}"
+            why = f"its kind is {config.quoted(document['kind'])}"
         else:
             return document
     errors.append(f"{flag} {path}: {why}; give a KubeletConfiguration in YAML or JSON")

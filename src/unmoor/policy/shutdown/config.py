@@ -173,8 +173,16 @@ def _named(field: str, seconds: float) -> str:
     return f"{field} {{{duration.format_go(seconds)}}}"
 
 
+def quoted(value: object) -> str:
+    """Return any decoded value, shortened for a message."""
+    try:
+        return reprlib.repr(value)
+    except ValueError:  # Python prints no integer of over 4,300 digits
+        return "(too large to show)"
+
+
 def _wrong(field: str, value: object, wanted: str) -> str:
-    return f"{field} {reprlib.repr(value)} must be {wanted}"
+    return f"{field} {quoted(value)} must be {wanted}"
 
 
 def _mapping(field: str, value: object, errors: list[str]) -> Mapping[object, object]:
