@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from unmoor.engine import judge
 from unmoor.engine.refusal import Constraint
 from unmoor.engine.requests import Requests
-from unmoor.engine.scheduler.filtering import refusals_of
+from unmoor.engine.scheduler.filtering import refusals_at, refusals_of, takers
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import musts_of, scores_of
 from unmoor.engine.scheduler.scoring import best_of
@@ -125,12 +125,8 @@ class Binding:
         }
 
     def _best(self, wish: Wish, closed: set[str]) -> str | None:
-        refusals = zip(self._after.sites, refusals_of(wish, self._after), strict=True)
-        feasible = [
-            self._during.sites[name]
-            for name, against in refusals
-            if not (against or name in closed)
-        ]
+        allowed = (one.name for one in takers(wish, self._after))
+        feasible = [self._during.sites[name] for name in allowed if name not in closed]
         while feasible:
             scores = scores_of(wish, feasible, self._during)
             best = feasible.pop(best_of(range(len(feasible)), scores))
@@ -144,11 +140,10 @@ class Binding:
 
 def _given_up(musts: Wish, floor: Floor, node: str) -> tuple[str, ...]:
     """The preferences that the pod drops, in the engine's order, until the node takes it."""
-    at = list(floor.sites).index(node)
     is_tainted = bool(floor.sites[node].place.taints)
     for level in range(musts.level):
         wish = wish_of(musts.pod, floor.view, level, has_soft_taints=True)
         is_certain = level == musts.level - 1 and not is_tainted
-        if is_certain or not refusals_of(wish, floor)[at]:
+        if is_certain or not refusals_at(wish, floor, node):
             return wish.given_up
     return musts.given_up

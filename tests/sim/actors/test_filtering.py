@@ -5,9 +5,9 @@ import pytest
 from tests.sim.clusters.worlds import decoded, generate
 from unmoor.engine import oracle
 from unmoor.engine.company import company_of
-from unmoor.engine.scheduler.filtering import refusals_of
+from unmoor.engine.scheduler.filtering import refusals_at, refusals_of, takers
 from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import musts_of
+from unmoor.engine.wish import levels_of, wish_of
 from unmoor.model import kinds
 from unmoor.model.snapshot import View
 from unmoor.sim.clusters.mix import Mix, hard
@@ -22,8 +22,15 @@ def test_every_node_refuses_as_the_oracle_says(mix: Mix) -> None:
     for pod in view.sorted(kinds.PODS):
         floor.forget(pod.node_name)
         floor.refresh(())
-        wish, sites = musts_of(pod, view), list(floor.sites.values())
-        company = company_of(wish, view, sites, {})
-        for site, found in zip(sites, refusals_of(wish, floor), strict=True):
-            expected = oracle.standing_refusals(wish, company, site)
-            assert [one.constraint for one in found] == [one.constraint for one in expected]
+        sites = list(floor.sites.values())
+        for level in range(levels_of(pod) + 1):
+            wish = wish_of(pod, view, level)
+            company = company_of(wish, view, sites, {})
+            expected = {one: oracle.standing_refusals(wish, company, one) for one in sites}
+
+            for site, found in zip(sites, refusals_of(wish, floor), strict=True):
+                assert [one.constraint for one in found] == [
+                    one.constraint for one in expected[site]
+                ]
+            assert takers(wish, floor) == [one for one in sites if not expected[one]]
+            assert refusals_at(wish, floor, sites[-1].name) == expected[sites[-1]]

@@ -10,17 +10,20 @@ Must not: judge, or remember what the cluster does not say; dropping it costs ti
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import compress
 from typing import TypeAlias
 
 from unmoor.engine import judge
+from unmoor.engine.company import counts_for
 from unmoor.engine.places import volume_room_of
 from unmoor.engine.scene import Place
 from unmoor.engine.scheduler.scoring import HARD_AFFINITY_WEIGHT, counted_there
 from unmoor.engine.selection import Selection, Term, content_of, term_of
 from unmoor.engine.sites import Standing, Tenants
 from unmoor.engine.volumes import claims_of
-from unmoor.engine.wish import Wish, required_apart
+from unmoor.engine.wish import Spread, Wish, required_apart
 from unmoor.model import resources
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.node import Node
@@ -78,19 +81,22 @@ class TermIndex:
 
     def __init__(self) -> None:
         """Start empty."""
-        self._terms: dict[Hashable, tuple[Term, Counter[str]]] = {}
+        self._terms: dict[str | None, dict[Hashable, tuple[Term, Counter[str]]]] = {}
+        """By the one namespace that a term selects in; None for any other term."""
 
     def add(self, term: Term, pods: Mapping[str, int], weight: int) -> None:
         """Add the weight for so many pods, by node name; the opposite takes it back."""
-        content = term.content
-        _, nodes = self._terms.setdefault(content, (term, Counter()))
+        content, terms = term.content, self._terms.setdefault(_namespace_of(term.selection), {})
+        _, nodes = terms.setdefault(content, (term, Counter()))
         _add(nodes, pods, weight)
         if not nodes:
-            del self._terms[content]
+            del terms[content]
 
     def selecting(self, pod: Pod) -> Iterator[tuple[Term, Counter[str]]]:
         """Yield the terms that select the pod, with their weights by node name."""
-        return (one for one in self._terms.values() if one[0].selection.has(pod))
+        for namespace in (pod.namespace, None):
+            terms = self._terms.get(namespace, {}).values()
+            yield from (one for one in terms if one[0].selection.has(pod))
 
 
 class Floor:
@@ -108,11 +114,14 @@ class Floor:
         self._stale: set[str] = set()
         self._is_stale = True
         self._where: dict[_Class, Counter[str]] = {}
-        self._labels: list[tuple[_Class, dict[str, str]]] = []
+        self._labels: dict[str | None, list[tuple[_Class, dict[str, str]]]] = {}
+        """The classes of each namespace, and under None all of them."""
         self._selected: dict[object, tuple[int, list[_Class]]] = {}
         self._classes_most = CLASSES_MOST
         self._values: dict[str, list[str | None]] = {}
         self._alike: dict[frozenset[str], list[Site]] = {}
+        self._suiting: dict[bytes, list[Site]] = {}
+        self._domains: dict[Hashable, dict[str, str]] = {}
 
     @classmethod
     def of(cls, view: View, places: Iterable[Place], usage: Usage) -> Floor:
@@ -147,11 +156,11 @@ class Floor:
 
     def refresh(self, assumed: Iterable[tuple[str, Wish]]) -> None:
         """Look anew at what has changed. ``assumed``: bound, which the view does not show yet."""
-        if self._is_stale or len(self._labels) > self._classes_most:
+        if self._is_stale or len(self._where) > self._classes_most:
             self._begin()
         if not self._stale:
             return
-        self._values, self._alike = {}, {}
+        self._values, self._alike, self._suiting, self._domains = {}, {}, {}, {}
         stale, self._stale = self._stale, set()
         if self._usage.count > 2 * len(self.view.all(PODS)):
             self._usage = Usage()
@@ -180,9 +189,9 @@ class Floor:
 
     def _begin(self) -> None:
         self._classes_most = max(CLASSES_MOST, 2 * sum(map(bool, self._where.values())))
-        self.sites, self._where, self._labels, self._selected = {}, {}, [], {}
+        self.sites, self._where, self._labels, self._selected = {}, {}, {}, {}
         self.guards, self.pulls = TermIndex(), TermIndex()
-        self._values, self._alike = {}, {}
+        self._values, self._alike, self._suiting, self._domains = {}, {}, {}, {}
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
     def take(self, name: str, wish: Wish) -> None:
@@ -214,20 +223,56 @@ class Floor:
             self._alike[labels] = list(map(first.setdefault, zip(*columns, strict=True), sites))
         return self._alike[labels]
 
-    def count(self, selection: Selection, *, with_leaving: bool) -> Counter[str]:
-        """Return how many of the selected pods are on each node."""
-        found: Counter[str] = Counter()
-        for one in self._classes(selection):
+    def suiting(self, wish: Wish) -> Sequence[Site]:
+        """Return the nodes that the pod may use, however full they are and whoever is there."""
+        kind = content_of(judge.asked_of_a_node(wish))
+        if kind not in self._suiting:
+            self._suiting[kind] = self._those(
+                wish, lambda site: not judge.node_refusals(wish, site.place)
+            )
+        return self._suiting[kind]
+
+    def domains(self, wish: Wish, spread: Spread, keys: Iterable[str]) -> Mapping[str, str]:
+        """Return the domain of each node that counts for a spread constraint, by node name.
+
+        ``keys``: other labels without which a node does not count.
+        """
+        needed = frozenset((spread.key, *keys))
+        asked = content_of(judge.asked_of_a_node(wish))
+        question = (asked, spread.key, needed, spread.honors_affinity, spread.honors_taints)
+        if question not in self._domains:
+            self._domains[question] = {
+                site.name: site.labels[spread.key]
+                for site in self._those(wish, partial(counts_for, wish, spread))
+                if needed <= site.labels.keys()
+            }
+        return self._domains[question]
+
+    def _those(self, wish: Wish, is_meant: Callable[[Site], bool]) -> list[Site]:
+        """The nodes that are meant; of those that look alike to the pod, one is asked about."""
+        alike = self.alike(judge.labels_looked_at(wish))
+        answers = {site: is_meant(site) for site in dict.fromkeys(alike)}
+        return list(compress(self.sites.values(), map(answers.__getitem__, alike)))
+
+    def count(self, selection: Selection, *others: Selection, with_leaving: bool) -> dict[str, int]:
+        """Return how many pods that all the selections mean are on each node, if any."""
+        classes = self._classes(selection)
+        for other in others:
+            classes = list(filter(set(self._classes(other)).__contains__, classes))
+        found: dict[str, int] = {}
+        for one in classes:
             if with_leaving or not one[2]:
-                found.update(self._where.get(one, ()))
+                for name, pods in self._where[one].items():
+                    found[name] = found.get(name, 0) + pods
         return found
 
     def _classes(self, selection: Selection) -> list[_Class]:
-        seen, found = self._selected.get(selection.content, (0, []))
-        for one, labels in self._labels[seen:]:
+        content, known = selection.content, self._labels.get(_namespace_of(selection), [])
+        seen, found = self._selected.get(content, (0, []))
+        for one, labels in known[seen:]:
             if selection.selects(one[0], labels):
                 found.append(one)
-        self._selected[selection.content] = (len(self._labels), found)
+        self._selected[content] = (len(known), found)
         return found
 
     def _count(self, pod: Pod, pods: Mapping[str, int], *, is_leaving: bool = False) -> None:
@@ -236,7 +281,8 @@ class Floor:
         there = self._where.get(one)
         if there is None:
             there = self._where[one] = Counter()
-            self._labels.append((one, pod.metadata.labels))
+            for namespace in (pod.namespace, None):
+                self._labels.setdefault(namespace, []).append((one, pod.metadata.labels))
         _add(there, pods, 1)
         for term in required_apart(pod, self.view):
             self.guards.add(term, pods, 1)
@@ -258,6 +304,12 @@ class Floor:
             pods=tuple(pod for pod in pods if not pod.is_terminal),
             volume_room=volume_room_of(self.view.get(CSI_NODES, node.name)),
         )
+
+
+def _namespace_of(selection: Selection) -> str | None:
+    """The one namespace in which it selects; None if there is not exactly one."""
+    named = selection.namespaces
+    return min(named) if named is not None and len(named) == 1 else None
 
 
 def _add(counts: Counter[str], pods: Mapping[str, int], weight: int) -> None:

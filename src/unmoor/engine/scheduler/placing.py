@@ -14,14 +14,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 import msgspec
 
 from unmoor.engine import judge
-from unmoor.engine.company import counts_for
 from unmoor.engine.refusal import Constraint, Refusal
 from unmoor.engine.scheduler import scoring
-from unmoor.engine.scheduler.filtering import per_class, refusals_of
+from unmoor.engine.scheduler.filtering import pods_by_domain, refusals_of, takers
 from unmoor.engine.scheduler.floor import Floor, Site
 from unmoor.engine.scheduler.scoring import Score
 from unmoor.engine.selection import term_of
-from unmoor.engine.wish import Spread, Wish, levels_of, spread_of, wish_of
+from unmoor.engine.wish import Wish, levels_of, spread_of, wish_of
 from unmoor.model import names, taint
 from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.pod import Pod
@@ -77,17 +76,18 @@ def musts_of(pod: Pod, view: View) -> Wish:
 
 def place(wish: Wish, floor: Floor) -> str | No:
     """Return the name of the best node that takes the pod, or why none does."""
-    sites = list(floor.sites.values())
-    own = judge.own_refusals(wish)
-    if own:
-        problem = ", ".join(_problem(one) for one in own)
-        return No(len(sites), problem=problem)
-    refusals = refusals_of(wish, floor)
-    may = [site for site, against in zip(sites, refusals, strict=True) if not against]
-    if not may:
-        return No(len(sites), _reasons(refusals))
-    if len(may) == 1:
-        return may[0].name
+    if (node := best_node(wish, floor)) is not None:
+        return node
+    if own := judge.own_refusals(wish):
+        return No(len(floor.sites), problem=", ".join(_problem(one) for one in own))
+    return No(len(floor.sites), _reasons(refusals_of(wish, floor)))
+
+
+def best_node(wish: Wish, floor: Floor) -> str | None:
+    """Return the name of the best node that takes the pod, None when none does."""
+    may = [] if judge.own_refusals(wish) else takers(wish, floor)
+    if len(may) <= 1:
+        return may[0].name if may else None
     return scoring.best_of([site.name for site in may], scores_of(wish, may, floor))
 
 
@@ -148,45 +148,28 @@ def _spread(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
     known = [site for site in sites if keys <= site.labels.keys()] if keys else sites
     if not spreads or not known:
         return [0] * len(sites)
-    counts = [_domains(wish, one, known, floor, keys) for one in spreads]
     weights = [
         scoring.spread_weight(len(known if one.key == names.HOSTNAME else _values(one.key, known)))
         for one in spreads
     ]
 
-    def crowding(site: Site) -> int | None:
-        if not keys <= site.labels.keys():
+    def crowding(there: tuple[int | None, ...]) -> int | None:
+        """``there``: of each constraint the pods in a node's domain, None without the label."""
+        if keys and None in there:
             return None
-        parts = [
-            (count[domain], one.max_skew, weight)
-            for one, count, weight in zip(spreads, counts, weights, strict=True)
-            if (domain := site.labels.get(one.key)) is not None
-        ]
-        return scoring.crowding(parts)
+        parts = zip(there, spreads, weights, strict=True)
+        return scoring.crowding(
+            [(pods, one.max_skew, weight) for pods, one, weight in parts if pods is not None]
+        )
 
-    columns = (
-        [count.get(site.labels[one.key]) if one.key in site.labels else None for site in sites]
-        for one, count in zip(spreads, counts, strict=True)
-    )
-    return scoring.less_is_more(per_class(sites, columns, crowding))
-
-
-def _domains(
-    wish: Wish, spread: Spread, known: Sequence[Site], floor: Floor, keys: set[str]
-) -> dict[str, int]:
-    """Pods in each domain in which a node is that may take the pod; ``keys``: to be counted."""
-    found = {domain: 0 for domain in _values(spread.key, known) if domain is not None}
-    selector = spread.selection.selector
-    if selector is None or selector.is_empty:
-        return found
-    for name, pods in floor.count(spread.selection, with_leaving=False).items():
-        site = floor.sites[name]
-        domain = site.labels.get(spread.key)
-        if domain not in found or not keys <= site.labels.keys():
-            continue
-        if counts_for(wish, spread, site):
-            found[domain] += pods
-    return found
+    columns = []
+    for one in spreads:
+        pods = pods_by_domain(wish, one, floor, keys)
+        domains = [site.labels.get(one.key) for site in sites]
+        columns.append([None if domain is None else pods.get(domain, 0) for domain in domains])
+    rows = list(zip(*columns, strict=True))
+    crowds = {there: crowding(there) for there in dict.fromkeys(rows)}
+    return scoring.less_is_more([crowds[there] for there in rows])
 
 
 def _values(key: str, sites: Iterable[Site]) -> dict[str | None, None]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import No, musts_of, place
+from unmoor.engine.scheduler.placing import best_node, musts_of
 from unmoor.engine.sites import OF_OFFERINGS, types_left
 from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.planning import commands
@@ -158,7 +158,7 @@ class Arrivals:
         bound = []
 
         def bind(pod: Pod) -> bool:
-            if isinstance(node := place(wishes[pod.key], floor), No):
+            if (node := best_node(wishes[pod.key], floor)) is None:
                 return False
             floor.take(node, wishes[pod.key])
             self._world.bind(pod, node)
