@@ -51,9 +51,7 @@ class Counting:
         """By person: from which rows it is gone, and how often it was there."""
         self.live: list[Tally] = []
         for person, _, _ in ground.people.values():
-            self._register(person)
-        for person, _, _ in ground.people.values():
-            self._hold(person)
+            self.meet(person)
 
     def begin(self, watched: Iterable[Term]) -> None:
         """Begin a simulation with standing nodes and started machines as they were.
@@ -104,7 +102,8 @@ class Counting:
         """Count a person where it matters from now on, and whom it keeps away."""
         if person.number not in self._met:
             self._register(person)
-            self._hold(person)
+            if person.holds:
+                self._hold(person)
 
     def _register(self, person: Person) -> None:
         self._met[person.number] = ()

@@ -9,7 +9,7 @@ Must not: decide who is meant. What has no hint is always asked.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeAlias, TypeVar
 
 from unmoor.engine.persons import Person
 from unmoor.engine.selection import Selection
@@ -18,6 +18,8 @@ from unmoor.model.pod import Pod
 T = TypeVar("T")
 Hint = Hashable
 ANYBODY: Hint = None
+_ByValue: TypeAlias = dict[str, Person | list[Person]]
+"""Most values of a label are of one person alone, who is no list: that is less to go through."""
 
 
 class Label(NamedTuple):
@@ -84,41 +86,42 @@ class People:
 
     def __init__(self) -> None:
         """Know nobody."""
-        self._all: list[Person] = []
+        self._in: dict[str | None, list[Person]] = {None: []}
+        """By namespace, and under None everybody."""
         self._holders: dict[Hint, list[Person]] = {}
-        self._by_label: dict[str, dict[Hint, Person | list[Person]]] = {}
-        """Most marks are of one person alone, who is no list: that is less to go through."""
+        self._by_label: dict[str | None, dict[str, _ByValue]] = {}
+        """By namespace and key, as far as somebody has asked."""
 
     def add(self, person: Person) -> None:
         """Take somebody in."""
-        self._all.append(person)
-        for content in dict.fromkeys(person.held):
+        for content in dict.fromkeys(person.held) if person.held else ():
             self._holders.setdefault(held_mark(content), []).append(person)
-        for key, found in self._by_label.items():
-            _enter(found, key, person)
+        for namespace in (person.sample.namespace, None):
+            self._in.setdefault(namespace, []).append(person)
+            if namespace in self._by_label:
+                for key, found in self._by_label[namespace].items():
+                    _enter(found, key, person)
 
     def near(self, hint: Hint) -> list[Person]:
         """Return all who have this mark, in the order in which they came."""
         if hint is ANYBODY:
-            return self._all
+            return self._in[None]
         if not isinstance(hint, Label):
             return self._holders.get(hint, [])
-        key = hint.key
-        if key not in self._by_label:
-            found = self._by_label[key] = {}
-            for person in self._all:
-                _enter(found, key, person)
-        these = self._by_label[key].get(hint, [])
+        by_key = self._by_label.setdefault(hint.namespace, {})
+        if hint.key not in by_key:
+            found = by_key[hint.key] = {}
+            for person in self._in.get(hint.namespace, ()):
+                _enter(found, hint.key, person)
+        these = by_key[hint.key].get(hint.value, [])
         return these if isinstance(these, list) else [these]
 
 
-def _enter(found: dict[Hint, Person | list[Person]], key: str, person: Person) -> None:
+def _enter(found: _ByValue, key: str, person: Person) -> None:
     value = person.sample.metadata.labels.get(key)
     if value is not None:
-        for namespace in (person.sample.namespace, None):
-            mark = (namespace, key, value)
-            before = found.setdefault(mark, person)
-            if isinstance(before, list):
-                before.append(person)
-            elif before is not person:
-                found[mark] = [before, person]
+        before = found.setdefault(value, person)
+        if isinstance(before, list):
+            before.append(person)
+        elif before is not person:
+            found[value] = [before, person]
