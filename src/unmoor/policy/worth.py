@@ -48,6 +48,8 @@ def is_spot(candidate: Candidate) -> bool:
 
 def moved_lately(look: Look, nodes: Iterable[Candidate], *, is_deletion: bool) -> str:
     """Say which workload would be moved again so soon, "" for none."""
+    if not moved(look):
+        return ""
     owners = {uid for one in nodes for uid in _owners(one)}
     for one in moved(look):
         if one.owner.uid in owners and (one.binds_deletions or not is_deletion):

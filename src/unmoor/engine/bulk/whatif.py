@@ -82,6 +82,7 @@ class WhatIf:
         self._spread: dict[frozenset[str], Plan] = {}
         self._stuck: dict[str, Stuck | None] = {}
         self._owned: Owned | None = None
+        self._movers: dict[int, list[Pod]] = {}
         self._explaining: tuple[list[Pod], Explainer] | None = None  # it holds an old view
 
     def _look(self, scene: Scene) -> None:
@@ -136,7 +137,10 @@ class WhatIf:
     def moved(self, gone: Collection[str]) -> list[Pod]:
         """Return the pods that look for a place when these are gone."""
         rows = self._rows_of(gone)
-        return [pod for at in rows for pod in self.scene.places[at].pods if self._moves(pod)]
+        for at in rows:
+            if at not in self._movers:
+                self._movers[at] = [*filter(self._moves, self.scene.places[at].pods)]
+        return [pod for at in rows for pod in self._movers[at]]
 
     def without(self, gone: Collection[str]) -> Plan:
         """Return where the pods of these places go when they are gone.
