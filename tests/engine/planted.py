@@ -70,7 +70,7 @@ IN_THE_ORACLE: dict[str, tuple[Change, ...]] = {
     APART: (Change("company", "in required_apart(other, view)", "in ()"),),
     DAEMONS: (
         Change("sites", "self.requests = base.daemons", "self.requests = {}"),
-        Change("sites", "([place.reserved, *[one.used", "([{}, *[one.used"),
+        Change("sites", "([place.reserved, *used])", "([*used])"),
     ),
     PORT: (
         Change("ports", "if (self.port, self.protocol) != (other.port, other.protocol)", "if 1"),

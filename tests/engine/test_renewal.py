@@ -30,7 +30,7 @@ def rows_of(compiled: Greedy, columns: tuple[str, ...]) -> list[Any]:
         ground._free_at_first[:, at].tolist(),
         ground._is_overdrawn.tolist(),
         ground.is_open.tolist(),
-        [vars(site) for site in ground.standing],
+        [vars(ground.site(at)) for at in range(ground.count)],
         people,
     ]
 

@@ -81,7 +81,7 @@ def state_of(asked: WhatIf) -> list[Any]:
     ]
     sites = [
         (site.name, [pod.key for pod in site.pods], site.free, site.held, site.attached)
-        for site in ground.standing
+        for site in map(ground.site, range(ground.count))
     ]
     rows = (ground.free.tolist(), ground.is_open.tolist())
     return [tallies, sites, rows, dict(ground.gone)]
@@ -227,13 +227,13 @@ def test_only_rows_with_other_pods_are_made_anew() -> None:
     asked.without(["a"])
     compiled = asked._compiled
     assert compiled is not None
-    sites = list(compiled[0].ground.standing)
+    sites = [*map(compiled[0].ground.site, range(3))]
     fuller = msgspec.structs.replace(on.places[1], pods=(*on.places[1].pods, pod("b", cpu="7")))
 
     asked.follow(msgspec.structs.replace(on, places=(on.places[0], fuller, on.places[2])))
 
     assert asked._compiled is compiled
-    now = compiled[0].ground.standing
+    now = [*map(compiled[0].ground.site, range(3))]
     assert [one is other for one, other in zip(sites, now, strict=True)] == [True, False, True]
 
 

@@ -168,6 +168,11 @@ class Requests:
         """Every resource that one of them asks for."""
         self._known: dict[tuple[int, int, int, int], tuple[PodSpec, Resources]] = {}
 
+    @property
+    def count(self) -> int:
+        """How many specs it keeps."""
+        return len(self._known)
+
     def of(self, pod: Pod) -> Resources:
         """Return what ``requests_of`` does, and raise as it does."""
         spec = pod.spec

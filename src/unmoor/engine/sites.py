@@ -10,6 +10,7 @@ Must not: decide whether a pod may be put there.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cached_property
 
 import msgspec
 
@@ -43,13 +44,19 @@ class Tenant(msgspec.Struct, frozen=True, gc=False):
     held: tuple[Held, ...]
 
 
-class Occupancy(msgspec.Struct, frozen=True, gc=False):
+class Occupancy:
     """A place, and what its pods and the DaemonSet pods to come use, leave free and hold."""
 
-    place: Place
-    used: Resources
-    free: Resources
-    held: tuple[Held, ...]
+    def __init__(self, place: Place, used: Iterable[Resources]) -> None:
+        """``used``: by each of its pods."""
+        self.place = place
+        self.used: Resources = resources.exact_total([place.reserved, *used])
+        self.free: Resources = resources.subtract(place.allocatable, resources.bounded(self.used))
+
+    @cached_property
+    def held(self) -> tuple[Held, ...]:
+        """Of most places nobody asks this."""
+        return (*self.place.held, *[one for pod in self.place.pods for one in held_by(pod)])
 
 
 class Tenants:
@@ -63,13 +70,14 @@ class Tenants:
         self.requests = Requests()
         self._known: dict[int, Tenant] = {}
         self._places: dict[str, Occupancy] = {}
+        self._on_places = 0
         self._persons = Persons()
         self._namespaces: tuple[Object, ...] = ()
 
     @property
     def count(self) -> int:
         """How many pods it keeps, at least."""
-        return max(len(self._known), len(self._persons.pods))
+        return max(len(self._known), len(self._persons.pods), self.requests.count, self._on_places)
 
     def persons_in(self, view: View) -> Persons:
         """Return the persons met so far; none once Namespaces differ, which terms select."""
@@ -78,28 +86,25 @@ class Tenants:
         return self._persons
 
     def of(self, pod: Pod) -> Tenant:
-        """Return what is known of a pod on its node.
-
-        A pod whose requests nobody can read takes its place and no more.
-        """
+        """Return what is known of a pod on its node."""
         found = self._known.get(id(pod))
         if found is None:
-            try:
-                used = self.requests.used_by(pod)
-            except QuantityError:
-                used = {resources.PODS: 1}
-            found = self._known[id(pod)] = Tenant(pod, used, held_by(pod))
+            found = self._known[id(pod)] = Tenant(pod, self._used_by(pod), held_by(pod))
         return found
+
+    def _used_by(self, pod: Pod) -> Resources:
+        """A pod whose requests nobody can read takes its place and no more."""
+        try:
+            return self.requests.used_by(pod)
+        except QuantityError:
+            return {resources.PODS: 1}
 
     def on(self, place: Place) -> Occupancy:
         """Return the sums over a place; they are kept until another of its name is asked about."""
         found = self._places.get(place.name)
         if found is None or found.place is not place:
-            there = [*map(self.of, place.pods)]
-            used = resources.exact_total([place.reserved, *[one.used for one in there]])
-            free = resources.subtract(place.allocatable, resources.bounded(used))
-            held = (*place.held, *[held for one in there for held in one.held])
-            found = self._places[place.name] = Occupancy(place, used, free, held)
+            self._on_places += len(place.pods) - (len(found.place.pods) if found else 0)
+            found = self._places[place.name] = Occupancy(place, map(self._used_by, place.pods))
         return found
 
 

@@ -83,7 +83,7 @@ class Crowd:
         """
         self._requests = known.requests
         self.persons = known.persons_in(view)
-        self._view = view
+        self.view = view
         self._columns = columns
         self._has_soft_taints = has_soft_taints
         self._classes: Numbering[Hashable] = Numbering()
@@ -97,7 +97,7 @@ class Crowd:
 
     def look(self, view: View) -> None:
         """Go by this view from now on; it says the same of namespaces and storage."""
-        self._view = view
+        self.view = view
 
     def number_of(self, pod: Pod) -> int:
         """Return the number of the pod's class."""
@@ -151,7 +151,7 @@ class Crowd:
         key = (self._part_of[self.number_of(pod)], level)
         found = self._roles.get(key)
         if found is None:
-            outline = outline_of(pod, self._view, level, has_soft_taints=self._has_soft_taints)
+            outline = outline_of(pod, self.view, level, has_soft_taints=self._has_soft_taints)
             found = self._roles[key] = Role(
                 number=len(self._roles),
                 outline=outline,
@@ -162,11 +162,11 @@ class Crowd:
 
     def person(self, pod: Pod) -> Person:
         """Return what others see of a pod."""
-        return self.persons.of(pod, self._view)
+        return self.persons.of(pod, self.view)
 
     def numbers_on(self, place: Place) -> list[int]:
         """Return the person's number for each pod of a place."""
-        return self.persons.on(place, self._view)
+        return self.persons.on(place, self.view)
 
 
 def _itself(pod: Pod) -> tuple[str, str, bool] | None:

@@ -33,7 +33,7 @@ from unmoor.engine.plan import Plan, name_of
 from unmoor.engine.refusal import Refusal
 from unmoor.engine.scene import Scene, Started, Template
 from unmoor.engine.selection import Term
-from unmoor.engine.sites import Standing, Tenants
+from unmoor.engine.sites import Tenants
 from unmoor.engine.turns import in_turn
 from unmoor.engine.volumes import claims_of
 from unmoor.engine.wish import levels_of
@@ -80,11 +80,11 @@ class Greedy:
         """Turn the scene into rows. ``pods``: whom it may be asked about, those on nodes aside."""
         self.scene = scene
         known = self.tenants = tenants or Tenants()
-        standing = [Standing(place, scene.view, known) for place in scene.places]
+        occupancies = [*map(known.on, scene.places)]
         self.columns = columns_of(scene, pods, known.requests)
         self.has_soft_taints = scene.has_soft_taints
         self.crowd = Crowd(scene.view, self.columns, known, has_soft_taints=self.has_soft_taints)
-        self.ground = Ground(standing, self.columns, self.crowd)
+        self.ground = Ground(occupancies, self.columns, self.crowd, known)
         bases: list[Template | Started] = [*scene.templates, *scene.started]
         self.types = (market or Market()).types(bases, self.columns)
         self.shapes = Shapes(self.types)
@@ -156,7 +156,7 @@ class Greedy:
     def _keep_promises(self) -> None:
         """Put where they were promised to go all who may; one may make way for another."""
         promised = self.scene.promised
-        rows = first_rows(site.name for site in self.ground.standing)
+        rows = first_rows(place.name for place in self.ground.places)
         started = first_rows(machine.name for machine in self.fleet.all)
         pods = {pod.key: pod for pod, _ in self.queue}
         waiting = [pods[key] for key in in_turn(pods, promised)]
@@ -300,7 +300,7 @@ class Greedy:
     def _stand(self, at: int, ask: Ask, pod: Pod) -> bool:
         self.ground.put(at, ask)
         self.counting.put_standing(at, ask.person)
-        return self._promised(ask, pod, self.ground.standing[at].name)
+        return self._promised(ask, pod, self.ground.places[at].name)
 
     def _place_opened(self, ask: Ask, pod: Pod, layout: Layout) -> bool:
         count = len(self.fleet)

@@ -18,11 +18,13 @@ from unmoor.engine.bulk.shapes import Amounts, Flags, amounts
 from unmoor.engine.bulk.tallies import Counts
 from unmoor.engine.held import collisions
 from unmoor.engine.persons import Person
-from unmoor.engine.sites import Standing
+from unmoor.engine.scene import Place
+from unmoor.engine.sites import Occupancy, Standing, Tenants
 from unmoor.engine.volumes import claims_of
 from unmoor.engine.wish import Wish
 from unmoor.model import taint
 from unmoor.model.node_selector import FIELD_NAME
+from unmoor.model.resources import Resources
 from unmoor.model.taint import Taint
 
 Listed: TypeAlias = tuple[Person, Counts, Counts]
@@ -32,10 +34,15 @@ Listed: TypeAlias = tuple[Person, Counts, Counts]
 class Ground:
     """The standing nodes, in the order in which they are tried."""
 
-    def __init__(self, standing: Sequence[Standing], columns: Sequence[str], crowd: Crowd) -> None:
-        """Look at each node once."""
-        self.standing = list(standing)
-        self.count = len(standing)
+    def __init__(
+        self, there: Sequence[Occupancy], columns: Sequence[str], crowd: Crowd, known: Tenants
+    ) -> None:
+        """Look at each node once. ``known``: what was found out about pods."""
+        self.places = [one.place for one in there]
+        self.count = len(there)
+        self.sites: dict[int, Standing] = {}
+        """The nodes whose host ports or volumes were asked about, by row: mostly a few."""
+        self._known = known
         self.gone: dict[int, tuple[tuple[Person, int], ...]] = {}
         """Rows that are not there in this simulation, and who was on them."""
         self._before: dict[int, Amounts] = {}
@@ -46,11 +53,11 @@ class Ground:
         self._claims: dict[tuple[str, str], set[int]] | None = None
         self._crowd = crowd
         self._columns = columns
-        self.free = np.asfortranarray(amounts([site.free for site in standing], columns))
+        self.free = np.asfortranarray(amounts([one.free for one in there], columns))
         """Column by column: all rows are asked about one after the other."""
         self._free_at_first = self.free.copy(order="F")
         """The same before anybody is placed."""
-        overdrawn = [_is_overdrawn(site) for site in standing]
+        overdrawn = [_is_overdrawn(one.free) for one in there]
         self._is_overdrawn: Flags = np.array(overdrawn, dtype=bool).reshape(self.count)
         self.is_open: Flags = ~self._is_overdrawn
         self._on: dict[int, tuple[tuple[Person, int], ...]] = {}
@@ -58,8 +65,9 @@ class Ground:
         self._labels: dict[str, Counts] = {}
         self._kinds: dict[int, Flags] = {}
         self._wanted: dict[bytes, Flags] = {}
-        self.people = _people(standing, crowd)
-        self._grounds = _numbers([judge.shown_by(one.place) for one in standing])
+        self._groups: dict[tuple[frozenset[str], bool], tuple[Counts, Counts]] = {}
+        self.people = _people(self.places, crowd)
+        self._grounds = _numbers([*map(judge.shown_by, self.places)])
 
     def renew(self, sites: Mapping[int, Standing], *, have_other_volumes: bool) -> None:
         """Have these in their rows from now on: the same nodes with other pods.
@@ -68,11 +76,11 @@ class Ground:
         """
         rows = np.array(list(sites), dtype=np.int64)
         for at, site in sites.items():
-            self.standing[at] = site
+            self.sites[at], self.places[at] = site, site.place
             self._on.pop(at, None)
         free = amounts([site.free for site in sites.values()], self._columns)
         self.free[rows] = self._free_at_first[rows] = free
-        self._is_overdrawn[rows] = [_is_overdrawn(site) for site in sites.values()]
+        self._is_overdrawn[rows] = [_is_overdrawn(site.free) for site in sites.values()]
         self.is_open[rows] = ~self._is_overdrawn[rows]
         if have_other_volumes:
             self._claims = None
@@ -92,7 +100,7 @@ class Ground:
         """Return the domain of each node, -1 where it has no such label."""
         found = self._codes.get(domains.key)
         if found is None:
-            values = [site.place.labels.get(domains.key) for site in self.standing]
+            values = [place.labels.get(domains.key) for place in self.places]
             listed = [-1 if value is None else domains.of(value) for value in values]
             found = self._codes[domains.key] = np.array(listed, dtype=np.int64)
         return found
@@ -101,43 +109,37 @@ class Ground:
         """Return which nodes the pod may use, however full they are and whoever is there."""
         found = self._kinds.get(ask.kind)
         if found is None:
-            wish = ask.wish
-            found = np.zeros(self.count, dtype=bool)
-            for nodes in self._alike(wish, with_taints=True):
-                place = self.standing[int(nodes[0])].place
-                found[nodes] = not judge.node_refusals(wish, place)
-            self._kinds[ask.kind] = found
+            firsts, group = self._alike(ask.wish, with_taints=True)
+            answers = [not judge.node_refusals(ask.wish, place) for place in firsts]
+            found = self._kinds[ask.kind] = np.array(answers, dtype=bool)[group]
         return found
 
     def is_wanted(self, wish: Wish, content: bytes) -> Flags:
         """Return which nodes the pod asks for, preferences and taints aside."""
         found = self._wanted.get(content)
         if found is None:
-            found = np.zeros(self.count, dtype=bool)
-            for nodes in self._alike(wish, with_taints=False):
-                found[nodes] = judge.is_wanted(wish, self.standing[int(nodes[0])].place)
-            self._wanted[content] = found
+            firsts, group = self._alike(wish, with_taints=False)
+            answers = [judge.is_wanted(wish, place) for place in firsts]
+            found = self._wanted[content] = np.array(answers, dtype=bool)[group]
         return found
 
-    def _alike(self, wish: Wish, *, with_taints: bool) -> list[Counts]:
-        """Groups of nodes that are equal in all that the wish looks at."""
-        code = self._grounds if with_taints else np.zeros(self.count, dtype=np.int64)
-        keys = judge.labels_looked_at(wish)
+    def _alike(self, wish: Wish, *, with_taints: bool) -> tuple[list[Place], Counts]:
+        """Group the nodes by what the wish looks at: one node of each group, each row's group."""
+        keys = frozenset(judge.labels_looked_at(wish))
         if FIELD_NAME in keys:
-            return [np.array([at]) for at in range(self.count)]
-        for key in sorted(keys):
-            values = self._values(key)
-            _, code = np.unique(
-                code * (int(values.max(initial=0)) + 1) + values, return_inverse=True
-            )
-        order = np.argsort(code, kind="stable")
-        starts = np.flatnonzero(np.diff(code[order])) + 1
-        return [group for group in np.split(order, starts) if len(group)]
+            return self.places, np.arange(self.count)
+        if (keys, with_taints) not in self._groups:
+            code = self._grounds if with_taints else np.zeros(self.count, dtype=np.int64)
+            for values in map(self._values, sorted(keys)):
+                _, code = np.unique(code * self.count + values, return_inverse=True)
+            self._groups[keys, with_taints] = (np.unique(code, return_index=True)[1], code)
+        firsts, group = self._groups[keys, with_taints]
+        return [self.places[at] for at in firsts.tolist()], group
 
     def _values(self, key: str) -> Counts:
         found = self._labels.get(key)
         if found is None:
-            found = _numbers([site.place.labels.get(key) for site in self.standing])
+            found = _numbers([place.labels.get(key) for place in self.places])
             self._labels[key] = found
         return found
 
@@ -179,7 +181,7 @@ class Ground:
 
     def has_volume_room(self, at: int, ask: Ask) -> bool:
         """True when the node can attach what the pod needs."""
-        needs, room = ask.wish.needs, self.standing[at].place.volume_room
+        needs, room = ask.wish.needs, self.places[at].volume_room
         if not needs or not room or not any(need.driver for need in needs):
             return True
         site = self.site(at)
@@ -194,8 +196,8 @@ class Ground:
     def _people_on(self, at: int) -> tuple[tuple[Person, int], ...]:
         found = self._on.get(at)
         if found is None:
-            known = {one.number: one for one in map(self._crowd.person, self.standing[at].pods)}
-            people = Counter(self._crowd.person(pod).number for pod in self.standing[at].pods)
+            people = Counter(self._crowd.numbers_on(self.places[at]))
+            known = self._crowd.persons.all
             found = tuple((known[number], times) for number, times in people.items())
             self._on[at] = found
         return found
@@ -204,8 +206,7 @@ class Ground:
         """Be as before the simulation."""
         for at, free in self._before.items():
             self.free[at] = free
-        for at, site in self._emptier.items():
-            self.standing[at] = site
+        self.sites |= self._emptier
         for at in self.gone:
             self.is_open[at] = not self._is_overdrawn[at]
         self._before, self._emptier, self._to_come, self.gone = {}, {}, {}, {}
@@ -214,8 +215,8 @@ class Ground:
         """True when a pod on a standing node uses this claim."""
         if self._claims is None:
             self._claims = {}
-            for at, site in enumerate(self.standing):
-                for pod in site.place.pods:
+            for at, place in enumerate(self.places):
+                for pod in place.pods:
                     for one in claims_of(pod) if pod.spec.volumes else ():
                         self._claims.setdefault((pod.namespace, one), set()).add(at)
         if any(at not in self.gone for at in self._claims.get((namespace, claim), ())):
@@ -235,25 +236,27 @@ class Ground:
 
     def site(self, at: int) -> Standing:
         """Return a node with all that has been promised away on it."""
+        if at not in self.sites:
+            self.sites[at] = Standing(self.places[at], self._crowd.view, self._known)
         to_come = self._to_come.pop(at, ())
         if to_come and at not in self._emptier:
-            self._emptier[at] = self.standing[at]
-            self.standing[at] = self.standing[at].copy()
+            self._emptier[at] = self.sites[at]
+            self.sites[at] = self.sites[at].copy()
         for wish in to_come:
-            self.standing[at].put(wish)
-        return self.standing[at]
+            self.sites[at].put(wish)
+        return self.sites[at]
 
 
-def _is_overdrawn(site: Standing) -> bool:
-    return min(site.free.values(), default=0) < 0
+def _is_overdrawn(free: Resources) -> bool:
+    return min(free.values(), default=0) < 0
 
 
 def taints_tolerated(ground: Ground, wish: Wish) -> Flags:
     """Return the nodes with no taint that keeps the pod out, for a spread that honours taints."""
     known: dict[tuple[Taint, ...], bool] = {}
     found = np.ones(ground.count, dtype=bool)
-    for at, site in enumerate(ground.standing):
-        taints = site.place.taints
+    for at, place in enumerate(ground.places):
+        taints = place.taints
         if taints:
             if taints not in known:
                 known[taints] = taint.tolerates_all(wish.tolerations, taints)
@@ -266,14 +269,14 @@ def _numbers(values: Sequence[object]) -> Counts:
     return np.array([numbering.of(one) for one in values], dtype=np.int64)
 
 
-def _people(standing: Sequence[Standing], crowd: Crowd) -> dict[int, Listed]:
+def _people(places: Sequence[Place], crowd: Crowd) -> dict[int, Listed]:
     """Everybody by number."""
     known = crowd.persons.all
-    numbers = [number for site in standing for number in crowd.numbers_on(site.place)]
+    numbers = [number for place in places for number in crowd.numbers_on(place)]
     if not numbers:
         return {}
-    count = len(standing)
-    rows = np.repeat(np.arange(count), [len(site.place.pods) for site in standing])
+    count = len(places)
+    rows = np.repeat(np.arange(count), [len(place.pods) for place in places])
     pairs, times = np.unique(np.array(numbers) * count + rows, return_counts=True)
     people, rows = np.divmod(pairs, count)
     starts = np.flatnonzero(np.diff(people, prepend=-1))

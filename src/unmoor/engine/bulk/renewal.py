@@ -106,11 +106,11 @@ def renew(compiled: Greedy, scene: Scene, news: Iterable[News]) -> set[int]:
             for person in map(crowd.person, pods):
                 _, where = changed.setdefault(person.number, (person, {}))
                 where[at] = where.get(at, 0) + sign
-        place, before = scene.places[at], ground.standing[at]
+        place, before = scene.places[at], ground.sites.get(at)
         has_other_volumes = any(pod.spec.volumes for pod in (*come, *gone))
         have_other_volumes |= has_other_volumes
         site = None
-        if not has_other_volumes and place.volume_room == before.place.volume_room:
+        if before and not has_other_volumes and place.volume_room == before.place.volume_room:
             site = before.followed(place, come, gone, compiled.tenants)
         sites[at] = site or Standing(place, scene.view, compiled.tenants)
     ground.renew(sites, have_other_volumes=have_other_volumes)

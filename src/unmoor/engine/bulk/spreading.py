@@ -60,7 +60,7 @@ class Spreading:
         """``owned``: before anybody is placed."""
         self._ground, self._finder = ground, finder
         self._columns = [columns.index(name) for name in (resources.CPU, resources.MEMORY)]
-        places = [one.place for one in ground.standing]
+        places = ground.places
         whole = np.maximum(amounts([one.allocatable for one in places], columns), 1)
         self._whole = [whole[:, column].astype(np.float64) for column in self._columns]
         zones = {zone: at for at, zone in enumerate(dict.fromkeys(map(_zone_of, places)))}
