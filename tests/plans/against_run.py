@@ -107,7 +107,7 @@ class Trial:
         return virtual.run(self._play(scope))
 
     async def _play(self, scope: Scope) -> Comparison:
-        quiet = {"unmoor.quietAfterStart": f"{WARM_UP_S}s"} if self.is_warm else {}
+        quiet = {"unmoor.quietAfterStart": f"{WARM_UP_S - POLL_S}s"} if self.is_warm else {}
         world = self.world = Restored(self.survey, settings=quiet)
         if self.is_bound:
             world.scheduler = _AsPlanned(self)

@@ -9,11 +9,11 @@ import pytest
 from tests.app.small_dumps import kept, node, pod, surveyed
 from tests.plans.against_run import Trial
 from tests.plans.dumps import random_dump
-from unmoor.lifecycle.planning.destinations import NODES_MAX
 from unmoor.lifecycle.planning.document import Command
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model.base import JSON
+from unmoor.policy.precedence import NODES_MAX
 
 
 def _command(directory: Path, *objects: JSON) -> Command:

@@ -91,6 +91,7 @@ _FIELDS = {
     "homeless": "homeless",
     "moved": "moved",
     "actual": "actual",
+    "first": "evictFirst",
 }
 
 
@@ -177,12 +178,14 @@ def _turn(
 ) -> Step[Memory]:
     """The object's phase moves on."""
     match phase:
-        case Deciding(to):
+        case Deciding(to, first):
             is_up = command.phase is DisruptionPhase.LAUNCHING
             facts = (replacements.waited(command, moment),) if is_up else ()
             moved = _newcomers(view, command, moment) if to is DisruptionPhase.DELETING else ()
             actual = Costs(view).actual(command) if to is DisruptionPhase.DELETING else ()
-            patch = _write(command, to, moment, facts=facts, moved=moved, actual=actual)
+            patch = _write(
+                command, to, moment, facts=facts, moved=moved, actual=actual, first=first
+            )
             return Step(effects=(patch,))
         case Emptied():
             message = command.status.message or report.emptied(command)

@@ -26,12 +26,12 @@ from unmoor.lifecycle import command_report as report
 from unmoor.lifecycle import doubtful, on_sale, replacements, roll_call
 from unmoor.lifecycle.replacements import Coming, Creating, Failed, Recording
 from unmoor.lifecycle.step import Step
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption, DisruptionPhase, Precedence
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Asked
 from unmoor.model.snapshot import View
-from unmoor.policy import holding, methods, settling, stock
+from unmoor.policy import holding, methods, precedence, settling, stock
 from unmoor.policy.command import Candidate, Judged
 from unmoor.policy.look import Look
 from unmoor.policy.settling import Unsettled
@@ -99,9 +99,10 @@ class Withdrawn(msgspec.Struct, frozen=True):
 
 
 class Deciding(msgspec.Struct, frozen=True):
-    """The look was good: the object's phase moves on."""
+    """The look was good: the object's phase moves on. ``first``: who is evicted before others."""
 
     to: DisruptionPhase
+    first: tuple[Precedence, ...] = ()
 
 
 class Emptied(msgspec.Struct, frozen=True):
@@ -193,8 +194,9 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
         return wrong
     if spent := methods.spent(view, command, _candidates(judged), moment):
         return LeavingOut(spent)
-    is_replaced = bool(command.spec.replacements and staying)
-    return Deciding(DisruptionPhase.LAUNCHING if is_replaced else DisruptionPhase.DELETING)
+    if command.spec.replacements and staying:
+        return Deciding(DisruptionPhase.LAUNCHING)
+    return _to_delete(view, command, memory, staying, moment)
 
 
 def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
@@ -225,7 +227,20 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return HeldBack(refused)
     words = "its replacements are ready"
     wrong = _last_look(view, command, memory, _candidates(judged), (0.0, words), moment)
-    return wrong or Deciding(DisruptionPhase.DELETING)
+    return wrong or _to_delete(view, command, memory, staying, moment)
+
+
+def _to_delete(
+    view: View, command: Disruption, memory: Memory, nodes: Sequence[Node], moment: Moment
+) -> Deciding:
+    row, going = methods.row_of(command), [node.name for node in nodes]
+    look, is_by_size = _look(view, memory, moment), row is not None and row.is_for_price
+    first = precedence.of_command(look, going, is_by_size=is_by_size)
+    return Deciding(DisruptionPhase.DELETING, first)
+
+
+def _look(view: View, memory: Memory, moment: Moment) -> Look:
+    return Look(view, moment, memory.simulator, doubtful.doubts(view, {}, moment))
 
 
 def _last_look(
@@ -258,7 +273,7 @@ def _last_look(
         return Confirming(since, asking, f"{words}, and the cloud does not say what it sells")
     if sold.problem is not None:
         return Withdrawn(holding.types_unknown(command, sold.problem.message))
-    look = Look(view, moment, memory.simulator, doubtful.doubts(view, {}, moment))
+    look = _look(view, memory, moment)
     wrong = holding.why_not(look, command, nodes)
     if wrong is None:
         return None

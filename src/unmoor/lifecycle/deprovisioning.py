@@ -63,7 +63,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         kept = Memory(simulator=memory.simulator)
         return join(stands, Step(effects=on_sale.asked(view, moment), memory=kept, wake_at=again))
     found = _found(view, memory, moment)
-    proposal, command, cadence = found.proposal, found.proposal.command, view.settings.cadence
+    proposal, command = found.proposal, found.proposal.command
     told, until = _told(proposal, memory.told)
     asks = on_sale.asked(view, moment) if found.is_simulated else ()
     said: tuple[AnyEffect, ...] = (*asks, *told)
@@ -77,12 +77,19 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         effects=said,
         memory=Memory(told=until, checked=checked, simulator=memory.simulator),
         verdicts=proposal.verdicts,
-        wake_at=moment.after(
-            cadence.deprovisioning_poll_s if command is None else cadence.deprovisioning_again_s
+        wake_at=(
+            _next_look_at(view, moment)
+            if command is None
+            else moment.after(view.settings.cadence.deprovisioning_again_s)
         ),
         facts=(*_eligible(proposal), *observed.figures(view)),
     )
     return join(stands, look)
+
+
+def _next_look_at(view: View, moment: Moment) -> float:
+    """By the wall clock, so that a plan knows which timers will have ended by each look."""
+    return moment.after(moment.tick_s(view.settings.cadence.deprovisioning_poll_s))
 
 
 def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
@@ -154,8 +161,7 @@ def _held(view: View, why: tuple[str, ...], memory: Memory, moment: Moment) -> S
         )
         for words in why
     )
-    again = moment.after(view.settings.cadence.deprovisioning_poll_s)
-    return join(Step(memory=memory), spoken(*verdicts, wake_at=again))
+    return join(Step(memory=memory), spoken(*verdicts, wake_at=_next_look_at(view, moment)))
 
 
 def _told(proposal: Proposal, since: int) -> tuple[tuple[Publish, ...], int]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.model.base import Key, Object
+from unmoor.model.disruption import Precedence
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.kinds import ref_of
 from unmoor.model.node import Node
@@ -58,16 +59,25 @@ def left(node: Node, method: Method, plan: Plan) -> list[Verdict]:
     if not count:
         return []
     those = named(tuple("/".join(pod.key) for pod in plan.waiting))
+    order = f"; {about_precedence(plan.behind)}" if plan.behind else ""
     verdict = hindrance(
         node,
         method,
         Reason.PODS_LEFT,
-        f"{counted(count, 'pod')} still to go: {those}",
+        f"{counted(count, 'pod')} still to go: {those}{order}",
         pods=count,
         terminating=sum(pod.is_deleting for pod in plan.waiting),
         asked_now=len(plan.turn),
     )
     return [verdict]
+
+
+def about_precedence(owner: Precedence) -> str:
+    """Say why pods that could be evicted are not yet."""
+    return (
+        f"the pods of {owner.kind} {owner.namespace}/{owner.name} go first, since others could "
+        "take the only room that they have"
+    )
 
 
 def unreadable(node: Node, method: Method, pods: tuple[tuple[Key, str], ...]) -> list[Verdict]:

@@ -78,7 +78,7 @@ def state_of(view: View, command: Disruption, moment: Moment) -> State:
     if failed := {name: words for name, words in why.items() if words}:
         return Failed(failed)
     if new := tuple(one for one, machine in found if machine is None):
-        over = on_order.over_limits(view, command, new)
+        over = on_order.over_limits(view, [one.name for one in command.nodes], new)
         return Failed(over, LeftOutReason.LIMIT_EXCEEDED) if over else Creating(new)
     there = [machine for _, machine in found if machine is not None]
     if seen := tuple(one for one in there if one.name not in command.status.launched):

@@ -153,16 +153,10 @@ def aws_node_template() -> JSON:
     )
 
 
-def _owner() -> JSON:
+def _owner(**more: JSON) -> JSON:
     """Whose pods a Disruption moves."""
-    return form.object_of(
-        required=("kind", "namespace", "name", "uid"),
-        kind=form.string(),
-        namespace=form.string(),
-        name=form.string(),
-        uid=form.string(),
-        ready=form.integer(),
-    )
+    identity = {name: form.string() for name in ("kind", "namespace", "name", "uid")}
+    return form.object_of("", required=tuple(identity), **identity, **more)
 
 
 def _decided() -> JSON:
@@ -202,7 +196,8 @@ def _decided() -> JSON:
             form.list_of(form.string()), "Where they were expected to go: node or machine to pods."
         ),
         moved=form.list_of(
-            _owner(), "Who owns the pods that move, and how many of them were ready."
+            _owner(ready=form.integer()),
+            "Who owns the pods that move, and how many of them were ready.",
         ),
     )
 
@@ -234,8 +229,14 @@ def disruption() -> JSON:
         message=form.string("Why it ended so, in a sentence."),
         leftOut=form.map_of(left_out, "Nodes that were let go again, by name."),
         launched=form.map_of(form.string(), "Replacements that have been there, by name: uids."),
-        moved=form.list_of(_owner(), "Who owns pods that came to its nodes before its last look."),
+        moved=form.list_of(
+            _owner(ready=form.integer()),
+            "Who owns pods that came to its nodes before its last look.",
+        ),
         homeless=form.map_of(form.string(), "Moved pods without a place, by their owner's uid."),
+        evictFirst=form.list_of(
+            _owner(turn=form.integer()), "Whose pods are evicted first, the lowest turn foremost."
+        ),
         actual=actual,
         startedAt=form.time("When its nodes were marked first."),
         finishedAt=form.time("When it was over."),

@@ -58,6 +58,19 @@ class MovedOwner(Struct):
     ready: int = 0
 
 
+class Precedence(Struct):
+    """An owner whose pods are evicted before others, which could take their only place.
+
+    The lowest ``turn`` goes first; pods of an owner without precedence go last.
+    """
+
+    kind: str
+    namespace: str
+    name: str
+    uid: str
+    turn: int = 0
+
+
 class Replacement(Struct):
     """A machine that is to be ready for pods before a node goes.
 
@@ -145,7 +158,7 @@ class DisruptionStatus(Struct):
     ``launched``: replacements that have been there, by name, and their uids: one that is not any
     more is not made again. ``moved``: owners whose pods came to its nodes after it was written
     down, and before its last look. ``homeless``: pods that were moved and found no place, by the
-    uid of their owner.
+    uid of their owner. ``evict_first``: whose pods must have a node before others are evicted.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -155,6 +168,7 @@ class DisruptionStatus(Struct):
     launched: dict[str, str] = {}
     moved: tuple[MovedOwner, ...] = ()
     homeless: dict[str, str] = {}
+    evict_first: tuple[Precedence, ...] = ()
     started_at: datetime | None = None
     finished_at: datetime | None = None
     actual: Actual | None = None

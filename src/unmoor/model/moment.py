@@ -35,6 +35,12 @@ class Moment(msgspec.Struct, frozen=True):
         """The monotonic time at which the wall clock should read ``wall``, now if it has passed."""
         return self.after((wall - self.wall).total_seconds())
 
+    def tick_s(self, period_s: float, least_s: float = 0.0) -> float:
+        """Seconds until the wall clock next reads a multiple of the period, ``least_s`` or more."""
+        now_s = self.wall.timestamp()
+        ticks = max(now_s // period_s + 1, -(-(now_s + least_s) // period_s))
+        return ticks * period_s - now_s
+
     def since_s(self, wall: datetime | None) -> float:
         """Seconds from ``wall`` until now; 0 when ``wall`` is unknown or in the future."""
         if wall is None:

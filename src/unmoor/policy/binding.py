@@ -7,19 +7,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from math import inf
 
 from unmoor.engine import judge
-from unmoor.engine.refusal import Constraint
 from unmoor.engine.requests import Requests
 from unmoor.engine.scheduler.filtering import refusals_at, refusals_of, takers
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import musts_of, scores_of
-from unmoor.engine.scheduler.scoring import best_of
+from unmoor.engine.scheduler.scoring import totals_of
 from unmoor.engine.sites import Standing
 from unmoor.engine.weights import weight_of
 from unmoor.engine.wish import Wish, wish_of
 from unmoor.model import kinds
 from unmoor.model.base import Key
+from unmoor.model.disruption import Precedence
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
@@ -41,34 +42,56 @@ def size_of(pod: Pod, known: Requests | None = None) -> int:
         return 0
 
 
+def turns_of(first: Iterable[Precedence]) -> Callable[[Pod], float]:
+    """Return what tells the turn of a pod: the lowest goes first, infinite without precedence."""
+    turns = {one.uid: one.turn for one in first}
+    return lambda pod: turns.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
+
+
 def waves_of(
-    view: View, going: Sequence[str], moved: Iterable[Key], *, is_by_size: bool
+    view: View,
+    going: Sequence[str],
+    moved: Iterable[Key],
+    *,
+    is_by_size: bool,
+    first: Iterable[Precedence] = (),
 ) -> list[list[Pod]]:
-    """Return the pods by drain tier and turn of their budget, in the order of their successors.
+    """Return the pods in the order of their successors: by tier, precedence and budget's turn.
 
     ``going``: their nodes, in the command's order. ``is_by_size``: the largest are evicted first.
     """
-    nodes = {name: at for at, name in enumerate(going)}
+    nodes, turn_of = {name: at for at, name in enumerate(going)}, turns_of(first)
 
-    def rank(pod: Pod) -> tuple[int, bool, int, Key]:
-        size = size_of(pod) if is_by_size else 0
-        # The first attempt fails for lack of the new claim, and smaller pods do not wait then.
-        if any(one.ephemeral for one in pod.spec.volumes):
-            return (0, True, -size, pod.key)
-        owner = pod.metadata.controller
-        waits_for_old = owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
-        return (-size, waits_for_old, nodes.get(pod.node_name, -1), pod.key)
+    def rank(pod: Pod) -> tuple[object, ...]:
+        priority, node = pod.spec.priority or 0, nodes.get(pod.node_name, -1)
+        return (_lateness(pod, is_by_size=is_by_size), -priority, node, pod.key)
 
     pods = sorted((view.all(kinds.PODS)[key] for key in moved), key=rank)
-    evicted = Counter[Key]()
-    waves: dict[tuple[int, int], list[Pod]] = {}
+    evicted = Counter[tuple[float, Key]]()
+    waves: dict[tuple[int, float, int], list[Pod]] = {}
     for pod in pods:
-        turn = 0
+        ahead, turn = turn_of(pod), 0
         for budget in drain.budgets_over(view, pod):
-            turn = evicted[budget.key] // max(budget.status.disruptions_allowed, 1)
-            evicted[budget.key] += 1
-        waves.setdefault((drain.tier_of(pod), turn), []).append(pod)
+            turn = evicted[ahead, budget.key] // max(budget.status.disruptions_allowed, 1)
+            evicted[ahead, budget.key] += 1
+        waves.setdefault((drain.tier_of(pod), ahead, turn), []).append(pod)
     return [waves[key] for key in sorted(waves)]
+
+
+def reversed_wave(wave: list[Pod], *, is_by_size: bool) -> list[Pod]:
+    """Return a wave with the pods that may come in any order the other way round."""
+    return sorted(wave[::-1], key=lambda pod: _lateness(pod, is_by_size=is_by_size))
+
+
+def _lateness(pod: Pod, *, is_by_size: bool) -> tuple[int, int, int]:
+    """Within a wave, successors that are equal in this come at the same time."""
+    size = size_of(pod) if is_by_size else 0
+    owner = pod.metadata.controller
+    if owner is not None and owner.kind == kinds.STATEFUL_SETS.kind:
+        return (-size, 2, 0)  # It is made when its predecessor is gone.
+    # The first attempt fails for lack of the new claim, and smaller pods do not wait then.
+    has_new_claim = any(one.ephemeral for one in pod.spec.volumes)
+    return (0, 1, -size) if has_new_claim else (-size, 0, 0)
 
 
 def left_pending(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
@@ -103,7 +126,7 @@ class Binding:
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
         wish = musts_of(pod, self._after.view)
-        closed = self._without_peers(wish) if is_early and wish.near else set()
+        closed = self._closed_meanwhile(wish) if is_early else set()
         if (node := self._best(wish, closed)) is None:
             return False
         self.placements[pod.key] = node
@@ -115,21 +138,20 @@ class Binding:
             variant.put(wish)
         return True
 
-    def _without_peers(self, wish: Wish) -> set[str]:
-        """The nodes that required affinity rules out while the evicted pods are terminating."""
+    def _closed_meanwhile(self, wish: Wish) -> set[str]:
+        """The nodes that are ruled out while the drained nodes and their pods are still there."""
+        is_repelled = any(self._during.guards.selecting(wish.pod))
+        if not (wish.near or wish.apart or wish.spreads or is_repelled):
+            return set()
         refusals = zip(self._during.sites, refusals_of(wish, self._during), strict=True)
-        return {
-            name
-            for name, against in refusals
-            if any(one.constraint is Constraint.POD_AFFINITY for one in against)
-        }
+        return {name for name, against in refusals if against}
 
     def _best(self, wish: Wish, closed: set[str]) -> str | None:
         allowed = (one.name for one in takers(wish, self._after))
         feasible = [self._during.sites[name] for name in allowed if name not in closed]
         while feasible:
-            scores = scores_of(wish, feasible, self._during)
-            best = feasible.pop(best_of(range(len(feasible)), scores))
+            totals = totals_of(len(feasible), scores_of(wish, feasible, self._during))
+            best = feasible.pop(totals.index(max(totals)))
             if not any(
                 judge.room_refusals(wish.requests, one.free) or judge.node_refusals(wish, one.place)
                 for one in self._variants.get(best.name, ())

@@ -17,6 +17,7 @@ from datetime import datetime
 import msgspec
 
 from unmoor.model import duration, names
+from unmoor.model.disruption import Precedence
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.moment import FIRST, Moment, later, utc
 from unmoor.model.node import Node
@@ -108,6 +109,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Still not terminating at the deadline: deleted past their budget, and reported (E12)."""
     stuck: tuple[Pod, ...] = ()
     """Should be gone by now and are not: no longer waited for (T078)."""
+    behind: Precedence | None = None
+    """The owner whose pods must have a node before some of these are asked."""
 
 
 def tier_of(pod: Pod) -> int:

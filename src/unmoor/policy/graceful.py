@@ -85,8 +85,10 @@ def propose(
             refusals[one.node.uid] = _told(one, way.method, waits.reason, message, **waits.evidence)
             continue
         if outcome.is_possible:
-            steered = rolling.steered(look, way.method, wants, [one.node.name], outcome)
-            outcome = outcome if _held_back(look, way, one, steered) else steered
+            ways = rolling.outcomes(look, way.method, wants, [one.node.name], plain := outcome)
+            outcome = next(
+                each for each in ways if each is plain or not _held_back(look, way, one, each)
+            )
             reason = f"{why[one.node.uid]}; {_what_it_takes(one, len(outcome.machines))}"
             return proposal(_without(found, refusals), [one], reason, outcome.plan)
         refusals[one.node.uid] = _no_place(one, way, look.why_not(outcome))

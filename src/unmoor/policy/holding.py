@@ -43,7 +43,8 @@ def why_not(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> Verd
     outcome = look.simulation.without(going)
     words = _misfit(command, outcome)
     if words and row is not None and row.is_roll:
-        words = _misfit(command, rolling.steered(look, row.method, row.wants, going, outcome))
+        ways = rolling.outcomes(look, row.method, row.wants, going, outcome)
+        words = words if all(_misfit(command, one) for one in ways) else ""
     if words and command.phase not in _NOT_BEGUN:
         # With the replacement among the nodes, a greedy packing may miss the one that was found.
         recorded = look.simulation.with_promised(moving.recorded(look.view, command)).without(going)

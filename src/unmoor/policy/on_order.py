@@ -8,15 +8,16 @@ Must not: create anything.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from unmoor.engine.limits import Left
+from unmoor.engine.plan import NewMachine
 from unmoor.engine.scene import Scene, Template
 from unmoor.engine.scenery import scene_of
 from unmoor.model import resources
-from unmoor.model.disruption import Disruption, Replacement
+from unmoor.model.disruption import Replacement
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
@@ -41,12 +42,14 @@ def reserved(view: View, scene: Scene) -> Scene:
     return replace(scene, templates=templates)
 
 
-def over_limits(view: View, command: Disruption, new: tuple[Replacement, ...]) -> dict[str, str]:
-    """Say, by name, which of a command's new replacements would exceed a limit by now."""
+def over_limits(
+    view: View, going: Sequence[str], new: Sequence[Replacement | NewMachine]
+) -> dict[str, str]:
+    """Say, by name, which new replacements of these nodes would exceed a limit by now."""
     makers = (view.provisioner(one.provisioner) for one in new)
     if not any(one is not None and one.limits for one in makers):
         return {}
-    going, found = [one.name for one in command.nodes], dict[str, str]()
+    found: dict[str, str] = {}
     for maker in scene_of(view, tuple(stock.by_name(view).values()), without=going).templates:
         left = Left(provisioner=maker.provisioner, amounts=maker.remaining, limits=maker.limits)
         if over := left.refusals(_capacity(view, maker, new)):
@@ -54,7 +57,7 @@ def over_limits(view: View, command: Disruption, new: tuple[Replacement, ...]) -
     return found
 
 
-def _capacity(view: View, maker: Template, coming: Iterable[Replacement]) -> Resources:
+def _capacity(view: View, maker: Template, coming: Iterable[Replacement | NewMachine]) -> Resources:
     """The most that those of one provisioner may have of its limited resources."""
     sold = stock.by_name(view)
     most = resources.total(

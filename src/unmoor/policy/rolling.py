@@ -8,10 +8,10 @@ Must not: know any method.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterator, Sequence
 
 from unmoor.model.node import Node
-from unmoor.policy import candidates, observing
+from unmoor.policy import candidates, observing, spares
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Outcome
 from unmoor.policy.verdict import Method, Reason
@@ -33,18 +33,21 @@ def due(look: Look, method: Method, wants: candidates.Wants) -> list[Node]:
     return found
 
 
-def steered(
-    look: Look, method: Method, wants: candidates.Wants, nodes: Collection[str], plain: Outcome
-) -> Outcome:
-    """Return the outcome of removing ``nodes`` with no pod moved onto a node that is due.
+def outcomes(
+    look: Look, method: Method, wants: candidates.Wants, nodes: Sequence[str], plain: Outcome
+) -> Iterator[Outcome]:
+    """Yield the ways to do without ``nodes``, the best first; the last is ``plain``.
 
-    ``plain``: the outcome with all nodes open. It is returned where it uses no such node, and where
-    the pods have no other place (a limit, a shortage).
+    ``plain``: the outcome with all nodes open. Better is one that moves no pod onto a node that is
+    due, unless the pods have no other place (a limit, a shortage); and better than either is the
+    same with ``spares``.
     """
-    if look.simulation is None or not look.view.settings.steering:
-        return plain
-    closed = {node.name for node in due(look, method, wants)}
-    if closed.isdisjoint(plain.plan.placements.values()):
-        return plain
-    outcome = look.simulation.with_cordoned(closed).without(nodes)
-    return outcome if outcome.is_possible else plain
+    is_on = look.view.settings.steering
+    closed = {node.name for node in due(look, method, wants)} if is_on else set()
+    ways = [plain]
+    if look.simulation is not None and not closed.isdisjoint(plain.plan.placements.values()):
+        ways.insert(0, look.simulation.with_cordoned(closed).without(nodes))
+    for one in (one for one in ways if one.is_possible):
+        if (wider := spares.added(look, nodes, one, closed)) is not one:
+            yield wider
+        yield one

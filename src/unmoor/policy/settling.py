@@ -85,7 +85,7 @@ def unsettled(
     """
     left = []
     for owner in moved:
-        ready, wanted = _ready(view, owner.uid), _wanted(view, owner)
+        ready, wanted = _ready(view, owner.uid), wanted_by(view, owner)
         if ready < wanted:
             left.append(Unsettled(owner, ready, wanted, _unplaceable(view, owner, since)))
     return tuple(left)
@@ -95,8 +95,8 @@ def _ready(view: View, uid: str) -> int:
     return sum(pod.is_ready and not pod.is_deleting for pod in view.pods_of(uid))
 
 
-def _wanted(view: View, owner: MovedOwner) -> int:
-    """As many as before, but not more than the owner wants by now; gone owners want none."""
+def wanted_by(view: View, owner: MovedOwner) -> int:
+    """Return as many pods as were ready, but not more than the owner wants by now; 0 if gone."""
     if owner.kind not in KINDS:
         return min(owner.ready, len(view.pods_of(owner.uid)))
     found = view.get(KINDS[owner.kind], owner.name, owner.namespace)

@@ -4,18 +4,19 @@ The simulation proves that some placement exists. kube-scheduler binds one pod a
 put a peer where the pod that needs it by required affinity cannot follow, or fill the room beside
 it. So such a removal is played once more by the default scores, without steering taints, up to
 ``NODES_MAX`` nodes. A PodDisruptionBudget may keep the peer on its cordoned node. And a pod that is
-Pending only because of a moved pod may take its place first.
+Pending only because of a moved pod may take its place first. What is only done for the price, of
+several nodes or with a replacement, is rehearsed whatever its pods require (``precedence``).
 
-Must not: know any method, or simulate anything where no pod has such a constraint.
+Must not: know any method.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import NewMachine
+from unmoor.engine.plan import NewMachine, Plan
 from unmoor.engine.pricing import expected_of
 from unmoor.engine.scene import Place
 from unmoor.engine.scheduler.floor import Floor, Usage
@@ -30,6 +31,7 @@ from unmoor.model.snapshot import View
 from unmoor.policy import drain, provisionable
 from unmoor.policy.binding import NODES_MAX, Binding, waves_of
 from unmoor.policy.look import Look
+from unmoor.policy.precedence import Coming, Played, Rehearsal, best_order
 from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.simulation import Simulation
 from unmoor.policy.verdict import Reason
@@ -50,14 +52,45 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
     is_small = len(view.all(kinds.NODES)) <= NODES_MAX
     if is_small and (why := _displaced(look, simulation, removal, moved)):
         return Refused(Reason.NO_PLACE, why)
-    if not any(map(_required, moved)):
-        return None
-    going = [one.node.name for one in removal.nodes]
-    waves = waves_of(view, going, removal.plan.placements, is_by_size=is_for_price)
-    why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
-    if is_small and not why:
-        why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
+    going, why = [one.node.name for one in removal.nodes], ""
+    if any(map(_required, moved)):
+        waves = waves_of(view, going, removal.plan.placements, is_by_size=is_for_price)
+        why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
+        if is_small and not why:
+            why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
+    # 001:80: a single node whose pods fit elsewhere is deleted.
+    if not why and is_for_price and (removal.is_replacement or len(going) > 1):
+        why = _crowded_out(rehearsed(look, going, removal.plan, (), is_by_size=True))
     return Refused(Reason.NO_PLACE, why) if why else None
+
+
+def rehearsed(
+    look: Look, going: Sequence[str], plan: Plan, tainted: Container[str], *, is_by_size: bool
+) -> Played | None:
+    """Play a command's drain in the best order that is found; None above ``NODES_MAX`` nodes."""
+    view, simulation = look.view, look.simulation
+    moved = [view.all(kinds.PODS)[key] for key in plan.placements]
+    if simulation is None or len(moved) <= 1 or len(view.all(kinds.NODES)) > NODES_MAX:
+        return None
+    coming = Coming(variants={expected_name(m): _variants(simulation, m) for m in plan.machines})
+    rehearsal = Rehearsal(look, going, tainted, Usage(), coming)
+    usual = rehearsal.play(waves_of(view, going, plan.placements, is_by_size=is_by_size))
+    return best_order(rehearsal, moved, is_by_size=is_by_size).played if usual.left else usual
+
+
+def _variants(simulation: Simulation, new: NewMachine) -> list[Place]:
+    each = (replace(new, instance_types=(name,)) for name in new.instance_types)
+    return [expected(simulation, one) for one in (new, *each)]
+
+
+def _crowded_out(played: Played | None) -> str:
+    if played is None or not played.left:
+        return ""
+    return (
+        f"pod {'/'.join(played.left[0].key)} would stay Pending: all pods fit if they are packed, "
+        "but kube-scheduler spreads them, and in no order of eviction that was tried it leaves a "
+        "place for each; more free room on the other nodes would allow this"
+    )
 
 
 def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
@@ -69,7 +102,7 @@ def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequ
     going, usage = [one.node.name for one in removal.nodes], Usage()
     places = [
         *simulation.scene.places,
-        *(_expected(simulation, one) for one in removal.plan.machines),
+        *(expected(simulation, one) for one in removal.plan.machines),
     ]
     staying = [one for one in places if one.name not in going]
     cordoned = [
@@ -85,7 +118,7 @@ def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequ
         binding.bind_all([pods])
         if not (bound := [pod for pod in pods if pod.key in binding.placements]):
             continue
-        then = simulation.with_places(_with_bound(one, bound, binding) for one in places)
+        then = simulation.with_places(with_bound(one, bound, binding) for one in places)
         if refused := then.without(going).refused:
             return (
                 f"pod {'/'.join(min(refused))} would stay Pending: pod {'/'.join(bound[0].key)}, "
@@ -124,7 +157,7 @@ def _deadlocked(view: View, simulation: Simulation, removal: Removal, moved: Seq
     """A budget lets no peer go until a successor is ready, and none is bound before its peer."""
     going = {one.node.name for one in removal.nodes}
     places = {one.name: one for one in simulation.scene.places}
-    places |= {one.name: _expected(simulation, one) for one in removal.plan.machines}
+    places |= {one.name: expected(simulation, one) for one in removal.plan.machines}
     covered: dict[Key, list[Pod]] = {}
     for pod in (one for one in moved if one.is_ready and one.node_name in going):
         for budget in drain.budgets_over(view, pod):
@@ -205,7 +238,7 @@ def _separated(
     is_for_price: bool,
 ) -> str:
     going, usage = [one.node.name for one in removal.nodes], Usage()
-    new = [_expected(simulation, one) for one in removal.plan.machines]
+    new = [expected(simulation, one) for one in removal.plan.machines]
     places = [*simulation.scene.places, *new]
     after = Floor.of(view, (one for one in places if one.name not in going), usage)
     binding = Binding(after, Floor.of(view, places, usage), {})
@@ -213,7 +246,7 @@ def _separated(
     bound = [pod for wave in waves for pod in wave if pod.key in binding.placements]
     stranded = [pod for pod in left if is_for_price and _peers(view, pod, bound)]
     if left and not stranded:
-        then = (_with_bound(one, bound, binding) for one in places)
+        then = (with_bound(one, bound, binding) for one in places)
         refused = simulation.with_places(then).without(going).refused
         stranded = [pod for pod in left if pod.key in refused]
     if not stranded:
@@ -244,12 +277,17 @@ def _peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
     return [one.key for each in selections for one in others if one is not pod and each.has(one)]
 
 
-def _expected(simulation: Simulation, new: NewMachine) -> Place:
-    """The empty replacement, as the offering that a cloud would pick."""
+def expected_name(new: NewMachine) -> str:
+    """Name a replacement as a place: a later simulation numbers its own machines from 0 again."""
+    return f"expected {new.name}"
+
+
+def expected(simulation: Simulation, new: NewMachine) -> Place:
+    """Return the empty replacement, as the offering that a cloud would pick."""
     template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
     types = {**simulation.types, **{one.name: one for one in template.types}}
     choice = expected_of((types[one] for one in new.instance_types), new.requirements)
-    name = f"expected {new.name}"  # A later simulation numbers its own machines from 0 again.
+    name = expected_name(new)
     labels = {
         **{one.key: value for one in new.requirements if (value := given_value(one))},
         **new.requirements.labels(),
@@ -265,7 +303,8 @@ def _expected(simulation: Simulation, new: NewMachine) -> Place:
     )
 
 
-def _with_bound(place: Place, bound: Sequence[Pod], binding: Binding) -> Place:
+def with_bound(place: Place, bound: Sequence[Pod], binding: Binding) -> Place:
+    """Return the place once these pods have left their nodes for those of the binding."""
     staying = (pod for pod in place.pods if pod.key not in binding.placements)
     coming = (pod for pod in bound if binding.placements[pod.key] == place.name)
     return replace(place, pods=(*staying, *coming))

@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 import msgspec
 
@@ -27,7 +27,6 @@ from unmoor.model.scheduling import Container, ResourceRequirements
 
 Scores: TypeAlias = Sequence[int]
 """One for each node, in the order of the nodes."""
-Name = TypeVar("Name", str, int)
 BEST = 100
 _NOTHING: Resources = {}
 COUNTED: tuple[str, ...] = (CPU, MEMORY)
@@ -178,11 +177,18 @@ def the_fewer_the_better(values: Scores) -> list[int]:
     return [BEST - one for one in of_the_most(values)]
 
 
-def best_of(names: Sequence[Name], scores: Mapping[Score, Scores]) -> Name:
-    """Return the name with the highest weighted sum; of equals, the first by name."""
-    costs = [0] * len(names)
+def totals_of(nodes: int, scores: Mapping[Score, Scores]) -> list[int]:
+    """Return the weighted sum for each of so many nodes."""
+    totals = [0] * nodes
     for what, of in scores.items():
         if any(of):
             weight = WEIGHTS[what]
-            costs = [cost - weight * one for cost, one in zip(costs, of, strict=True)]
-    return min(zip(costs, names, strict=True))[1]
+            totals = [total + weight * one for total, one in zip(totals, of, strict=True)]
+    return totals
+
+
+def best_of(names: Sequence[str], scores: Mapping[Score, Scores]) -> str:
+    """Return the name with the highest weighted sum; of equals, the first by name."""
+    totals = totals_of(len(names), scores)
+    most = max(totals)
+    return min(name for name, total in zip(names, totals, strict=True) if total == most)

@@ -242,10 +242,9 @@ def _placed(
     outcome = look.simulation.without(nodes)
     if not outcome.is_possible:
         raise Refusal(f"not all pods would find a place: {outcome.why_not}")
-    if row.is_roll:
-        with suppress(Refusal):  # the method, too, falls back on the plain outcome
-            steered = rolling.steered(look, row.method, row.wants, nodes, outcome)
-            return _as_planned(look.simulation, steered, planned)
+    for one in rolling.outcomes(look, row.method, row.wants, nodes, outcome) if row.is_roll else ():
+        with suppress(Refusal):  # the method, too, falls back on the next
+            return _as_planned(look.simulation, one, planned)
     return _as_planned(look.simulation, outcome, planned)
 
 

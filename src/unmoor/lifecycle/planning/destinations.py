@@ -16,25 +16,22 @@ from unmoor.engine.daemons import Daemons
 from unmoor.engine.places import Sources, made_of
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.scene import Place
-from unmoor.engine.scheduler.floor import Floor, Usage
-from unmoor.engine.sites import Standing
+from unmoor.engine.scheduler.floor import Usage
 from unmoor.lifecycle import commitment
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources, taint
 from unmoor.model.base import Key, with_meta
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, Precedence
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.policy import methods, steering
-from unmoor.policy.binding import Binding, waves_of
+from unmoor.policy import methods, precedence, steering
+from unmoor.policy.binding import Binding
 from unmoor.policy.command import Command
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Simulation
 
-NODES_MAX = 500
-"""Scoring each pod on more nodes would take longer than the rest of the plan."""
-ATTEMPTS = 4
-"""Pods that found no node by the scores are placed first in the next attempt."""
+ATTEMPTS = 3
+"""Where no order of eviction places every pod, those that are left are placed first so often."""
 
 
 class Destinations:
@@ -46,16 +43,18 @@ class Destinations:
         self._usage = usage
         self._tainted = {node.name for node in steering.marked(world)}
         self.stranded: frozenset[Key] = frozenset()
-        """The pods of the last command that found no node by the scores."""
+        """The pods of the last command that may find no node by the scores."""
+        self.first: tuple[Precedence, ...] = ()
+        """Whose pods the last command evicts before the others."""
 
     def predicted(self, command: Command, look: Look) -> Command:
         """Return the command with its pods where the scheduler would put them.
 
         ``look``: the one that proposed it. The command is returned as it is in a cluster of more
-        than ``NODES_MAX`` nodes, and when one of its pods finds no node in any attempt.
+        than ``precedence.NODES_MAX`` nodes, and when one of its pods finds no node in any attempt.
         """
-        self.stranded = frozenset()
-        if not self._is_on or len(self._world.all(kinds.NODES)) > NODES_MAX:
+        self.stranded, self.first = frozenset(), ()
+        if not self._is_on or len(self._world.all(kinds.NODES)) > precedence.NODES_MAX:
             return command
         world = Projection(self._world, self._world.moment)
         self._steer(world, command)
@@ -67,39 +66,18 @@ class Destinations:
             for one in command.replacements
         }
         going = [one.name for one in command.nodes]
-        # Ties go to the first, and must not depend on how replacements are named.
-        places = sorted(simulation.scene.places, key=lambda one: one.name in world.launched)
-        places = [_schedulable(look.view, one) for one in places]
-        places += [some[0] for some in variants.values()]
+        coming = precedence.Coming(world.launched, variants)
+        rehearsal = precedence.Rehearsal(look, going, self._tainted, self._usage, coming)
         is_by_size = any(row.is_for_price for row in methods.rows({command.method}))
-        waves = waves_of(look.view, going, command.plan.placements, is_by_size=is_by_size)
-        for _ in range(ATTEMPTS):
-            after = Floor.of(
-                look.view, (one for one in places if one.name not in going), self._usage
-            )
-            during = Floor.of(look.view, map(self._scored, places), self._usage)
-            empty = {
-                name: [Standing(one, world) for one in some] for name, some in variants.items()
-            }
-            binding = Binding(after, during, empty)
-            if not (left := binding.bind_all(waves)):
-                break
-            keys = frozenset(pod.key for pod in left)
-            self.stranded = self.stranded or keys
-            waves = [left, *([pod for pod in wave if pod.key not in keys] for wave in waves)]
-        else:
+        moved = [look.view.all(kinds.PODS)[key] for key in command.plan.placements]
+        order = precedence.best_order(rehearsal, moved, is_by_size=is_by_size)
+        self.stranded, self.first = frozenset(pod.key for pod in order.stranded), order.first
+        if (binding := _complete(rehearsal, order.played)) is None:
             return command
         machines = {node.name: name for name, node in come.items()}
         placements = {pod: machines.get(to, to) for pod, to in binding.placements.items()}
         plan = replace(command.plan, placements=placements, given_up=binding.given_up)
         return replace(command, plan=plan)
-
-    def _scored(self, place: Place) -> Place:
-        """With the steering taint. DaemonSet pods that a node of the input lacks do not count."""
-        if self._world.node(place.name) and place.name not in self._world.launched:
-            place = replace(place, reserved={})
-        is_tainted = place.name in self._tainted
-        return replace(place, taints=(*place.taints, taint.GOING_SOON)) if is_tainted else place
 
     def _steer(self, world: Projection, command: Command) -> None:
         """Find the nodes that are tainted during this command; those of the last are preferred."""
@@ -114,19 +92,15 @@ class Destinations:
         self._tainted = {node.name for node in steering.soon(world, written, world.moment)}
 
 
-def _schedulable(view: View, place: Place) -> Place:
-    """The controller does not count on a Ready node that is not initialized; the scheduler does."""
-    node = view.node(place.name)
-    if node is None or place.is_initialized or not node.is_ready or node.is_deleting:
-        return place
-    as_it_is = made_of(Sources(node, None, ()), ()).place
-    return replace(
-        place,
-        is_going=False,
-        labels=as_it_is.labels,
-        allocatable=as_it_is.allocatable if place.allocatable else {},
-        taints=node.spec.taints,
-    )
+def _complete(rehearsal: precedence.Rehearsal, played: precedence.Played) -> Binding | None:
+    """A node for every pod, if need be in an order that no drain has; None when none is found."""
+    for _ in range(ATTEMPTS):
+        if not played.left:
+            break
+        keys = {pod.key for pod in played.left}
+        others = ([pod for pod in wave if pod.key not in keys] for wave in played.waves)
+        played = rehearsal.play([played.left, *others])
+    return None if played.left else played.binding
 
 
 def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -> list[Place]:

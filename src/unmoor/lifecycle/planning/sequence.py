@@ -6,7 +6,7 @@ Must not: choose a command other than by ``policy.methods``.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from math import ceil, inf
+from math import inf
 
 import msgspec
 from msgspec.structs import replace
@@ -128,7 +128,7 @@ class Sequence:
             wait_s = _next_look_s(look, proposal.verdicts, arrival_s)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
-            self.world.pass_time(wait_s + ROUNDING_S)
+            self.world.pass_time(wait_s)
         self.is_complete, self.verdicts, self.end = True, proposal.verdicts, "nothing more pays"
         if idle_s < inf:
             minutes = format_duration(-(-idle_s // 60) * 60)
@@ -190,4 +190,4 @@ def _next_look_s(look: Look, verdicts: tuple[Verdict, ...], arrival_s: float) ->
     if arrival_s < inf:
         left.append(arrival_s)
     poll_s = max(look.view.settings.cadence.deprovisioning_poll_s, 1.0)
-    return max(ceil(min(left) / poll_s), 1) * poll_s if left else inf
+    return look.moment.tick_s(poll_s, min(left) - ROUNDING_S) if left else inf

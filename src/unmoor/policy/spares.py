@@ -1,0 +1,72 @@
+"""Does a roll need more machines than a packing of its pods says? (001:20, ADR 0026)
+
+Where kube-scheduler is expected to leave a pod Pending in every order of eviction, provisioning
+would order a machine for it after the eviction. That machine is launched beforehand instead.
+
+Must not: know any method, or hold a command back (``stranding``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.engine.plan import Plan, name_of
+from unmoor.policy import on_order, stranding
+from unmoor.policy.look import Look
+from unmoor.policy.precedence import Played
+from unmoor.policy.simulation import Outcome
+
+ROUNDS = 2
+"""So often machines are added: an empty one attracts pods, which may strand others."""
+
+
+def added(look: Look, going: Sequence[str], outcome: Outcome, tainted: Container[str]) -> Outcome:
+    """Return the outcome with a machine for each pod that would otherwise wait for one.
+
+    It is returned as it is where no machine helps, or a limit allows none. ``tainted``: the nodes
+    that will bear the steering taint.
+    """
+    plan = outcome.plan
+    played = stranding.rehearsed(look, going, plan, tainted, is_by_size=False)
+    for _ in range(ROUNDS):
+        if (
+            played is None
+            or not played.left
+            or (more := _widened(look, going, plan, played)) is None
+        ):
+            break
+        plan, played = more, stranding.rehearsed(look, going, more, tainted, is_by_size=False)
+        if played is not None and not played.left:
+            return Outcome(_placed(plan, played))
+    return outcome
+
+
+def _widened(look: Look, going: Sequence[str], plan: Plan, played: Played) -> Plan | None:
+    """With what provisioning would order once the other pods are bound."""
+    simulation = look.simulation
+    assert simulation is not None, "it was rehearsed"
+    places = (*simulation.scene.places, *(stranding.expected(simulation, m) for m in plan.machines))
+    bound = [pod for wave in played.waves for pod in wave if pod.key in played.binding.placements]
+    then = simulation.with_places(
+        stranding.with_bound(one, bound, played.binding) for one in places
+    )
+    rest = then.without(going)
+    more = (replace(m, name=name_of(at)) for at, m in enumerate(rest.machines, len(plan.machines)))
+    machines = (*plan.machines, *more)
+    if not (rest.is_possible and rest.machines) or on_order.over_limits(look.view, going, machines):
+        return None
+    return replace(plan, machines=machines)
+
+
+def _placed(plan: Plan, played: Played) -> Plan:
+    """With the pods where they were bound, and without a machine that got none."""
+    names = {stranding.expected_name(one): one.name for one in plan.machines}
+    placements = {pod: names.get(to, to) for pod, to in played.binding.placements.items()}
+    machines = (
+        replace(one, pods=pods)
+        for one in plan.machines
+        if (pods := tuple(pod for pod, to in placements.items() if to == one.name))
+    )
+    return Plan(placements=placements, machines=tuple(machines), given_up=played.binding.given_up)
