@@ -14,7 +14,14 @@ import msgspec
 
 from unmoor.lifecycle import command as running
 from unmoor.lifecycle import deprovisioning_gauges as gauges
-from unmoor.lifecycle import disruption_conditions, doubtful, ledger, observed, on_sale
+from unmoor.lifecycle import (
+    disruption_conditions,
+    doubtful,
+    ledger,
+    observed,
+    on_sale,
+    registration,
+)
 from unmoor.lifecycle.command_phases import Memory
 from unmoor.lifecycle.commitment import commit
 from unmoor.lifecycle.effects import AnyEffect, Fact, Publish, say_all
@@ -96,7 +103,10 @@ def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
     """001:15: a method is not overtaken for conditions that are unwritten since the start."""
     is_starting = moment.mono < memory.simulator.looking_since(moment) + CONDITIONS_WAIT_S
     is_written_by_us = not view.identity.is_observing
-    return is_starting and is_written_by_us and disruption_conditions.is_behind(view, moment)
+    if not (is_starting and is_written_by_us):
+        return False
+    is_behind = disruption_conditions.is_behind(view, moment)
+    return is_behind or any(registration.due_for_initialization(view))
 
 
 def _eligible(proposal: Proposal) -> Iterable[Fact]:

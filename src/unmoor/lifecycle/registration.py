@@ -10,6 +10,7 @@ Must not: touch a node whose providerID is not the machine's; "" matches nothing
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -19,13 +20,14 @@ from unmoor.lifecycle.effects import Fact, Patch, label, own, owner, patch_as_se
 from unmoor.lifecycle.step import Step
 from unmoor.model import names, resources, taint
 from unmoor.model.base import Condition, OwnerReference
+from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import MACHINE_INITIALIZED, MACHINE_REGISTERED, Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.model.taint import Taint
-from unmoor.policy.ownership import is_ours
+from unmoor.policy.ownership import is_our_machine, is_ours
 
 NOT_LAUNCHED = "NotLaunched"
 NODE_NOT_FOUND = "NodeNotFound"
@@ -191,6 +193,16 @@ def initialize(view: View, machine: Machine, moment: Moment) -> Step[Any]:
             machine, conditions.true(MACHINE_INITIALIZED), moment=moment, facts=facts
         )
     )
+
+
+def due_for_initialization(view: View) -> Iterator[tuple[Machine, Node]]:
+    """Yield our machines, with their nodes, that lack nothing but being called initialized."""
+    for machine in view.sorted(MACHINES):
+        if machine.is_initialized or machine.is_deleting or not machine.is_launched:
+            continue
+        node = node_of(view, machine) if is_our_machine(machine, view.identity) else None
+        if isinstance(node, Node) and not (node.is_deleting or what_is_missing(machine, node)):
+            yield machine, node
 
 
 def _not_yet(machine: Machine, why: Waiting, moment: Moment) -> Step[Any]:

@@ -11,7 +11,7 @@ from math import inf
 
 from unmoor.engine import judge
 from unmoor.engine.requests import Requests
-from unmoor.engine.scheduler.filtering import refusals_at, refusals_of, takers
+from unmoor.engine.scheduler.filtering import refusals_at, takers
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import musts_of, scores_of
 from unmoor.engine.scheduler.scoring import totals_of
@@ -25,6 +25,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.policy import drain
+from unmoor.policy.pods import may_return
 
 NODES_MAX = 100
 """Of more nodes kube-scheduler may score only a part, and a dump does not tell which
@@ -117,17 +118,35 @@ class Binding:
     def bind_all(self, waves: list[list[Pod]]) -> list[Pod]:
         """Return the pods that find no node, although they are tried again after the rest."""
         waiting: list[Pod] = []
+        returned: list[Pod] = []
         for wave in waves:
             for pod in wave:
                 self._during.terminate(pod)
-            waiting += [pod for pod in wave if not self._bind(pod, is_early=True)]
+            for pod in wave:
+                if self._returns(pod):
+                    returned.append(pod)
+                elif not self._bind(pod, is_early=True):
+                    waiting.append(pod)
             waiting = left_pending(waiting, self._bind)
-        return waiting
+        return left_pending([*waiting, *returned], self._bind) if returned else waiting
+
+    def _returns(self, pod: Pod) -> bool:
+        """R1: it lands on a node that is drained, so it gets a lasting place after all others."""
+        if not may_return(pod):
+            return False
+        wish = musts_of(pod, self._during.view)
+        if not (sites := takers(wish, self._during)):
+            return False
+        totals = totals_of(len(sites), scores_of(wish, sites, self._during))
+        return sites[totals.index(max(totals))].name not in self._after.sites
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
         wish = musts_of(pod, self._after.view)
-        closed = self._closed_meanwhile(wish) if is_early else set()
-        if (node := self._best(wish, closed)) is None:
+        allowed = [one.name for one in takers(wish, self._after)]
+        if is_early and self._depends_on_others(wish):
+            meanwhile = {one.name for one in takers(wish, self._during)}
+            allowed = [name for name in allowed if name in meanwhile]
+        if (node := self._best(wish, allowed)) is None:
             return False
         self.placements[pod.key] = node
         if lost := _given_up(wish, self._after, node):
@@ -138,17 +157,13 @@ class Binding:
             variant.put(wish)
         return True
 
-    def _closed_meanwhile(self, wish: Wish) -> set[str]:
-        """The nodes that are ruled out while the drained nodes and their pods are still there."""
+    def _depends_on_others(self, wish: Wish) -> bool:
+        """True when the drained nodes and their pods may rule out a node while they are there."""
         is_repelled = any(self._during.guards.selecting(wish.pod))
-        if not (wish.near or wish.apart or wish.spreads or is_repelled):
-            return set()
-        refusals = zip(self._during.sites, refusals_of(wish, self._during), strict=True)
-        return {name for name, against in refusals if against}
+        return bool(wish.near or wish.apart or wish.spreads or is_repelled)
 
-    def _best(self, wish: Wish, closed: set[str]) -> str | None:
-        allowed = (one.name for one in takers(wish, self._after))
-        feasible = [self._during.sites[name] for name in allowed if name not in closed]
+    def _best(self, wish: Wish, allowed: Iterable[str]) -> str | None:
+        feasible = [self._during.sites[name] for name in allowed]
         while feasible:
             totals = totals_of(len(feasible), scores_of(wish, feasible, self._during))
             best = feasible.pop(totals.index(max(totals)))

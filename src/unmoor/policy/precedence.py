@@ -63,8 +63,9 @@ class Rehearsal:
         assert look.simulation is not None, "without a simulation nothing is rehearsed"
         self.view, self.going = look.view, going
         self._usage, self._variants = usage, coming.variants
+        nodes = (one for one in look.simulation.scene.places if one.is_node)
         # Ties go to the first, and must not depend on how replacements are named.
-        there = sorted(look.simulation.scene.places, key=lambda one: one.name in coming.launched)
+        there = sorted(nodes, key=lambda one: one.name in coming.launched)
         places = [_schedulable(look.view, one, coming.launched) for one in there]
         places += [some[0] for some in coming.variants.values()]
         self._after = [one for one in places if one.name not in going]
@@ -107,9 +108,14 @@ def of_command(look: Look, going: Sequence[str], *, is_by_size: bool) -> tuple[P
     return best_order(Rehearsal(look, going, tainted, Usage()), moved, is_by_size=is_by_size).first
 
 
-def best_order(rehearsal: Rehearsal, moved: Collection[Pod], *, is_by_size: bool) -> Order:
-    """Return the order that strands the fewest pods; of equals, the one that was tried first."""
-    view, is_searched = rehearsal.view, _is_searched(rehearsal.view, moved)
+def best_order(
+    rehearsal: Rehearsal, moved: Collection[Pod], *, is_by_size: bool, is_fixed: bool = False
+) -> Order:
+    """Return the order that strands the fewest pods; of equals, the one that was tried first.
+
+    ``is_fixed``: only the usual order is possible, as in a drain that no command has begun.
+    """
+    view, is_searched = rehearsal.view, not is_fixed and _is_searched(rehearsal.view, moved)
     keys = [pod.key for pod in moved]
     # Chance decides between equal nodes, and between pods that are evicted together.
     is_small = is_searched and len(view.all(kinds.NODES)) <= binding.NODES_MAX
@@ -152,6 +158,9 @@ def _promoted(first: tuple[Precedence, ...], stranded: Sequence[Pod]) -> tuple[P
 
 
 def _during_drain(place: Place, going: Container[str], tainted: Container[str]) -> Place:
+    if not place.is_up and any(not pod.node_name for pod in place.pods):
+        # Room that is kept for pending pods counts for no spread and no affinity yet.
+        place = replace(place, pods=tuple(pod for pod in place.pods if pod.node_name))
     if place.name in going:
         return replace(place, is_cordoned=True, taints=(*place.taints, taint.CORDON))
     is_tainted = place.name in tainted

@@ -213,6 +213,7 @@ def details(plan: Plan, command: Command, limit: int | None) -> list[Row]:
     ]
     lists = {
         "launches": [_replacement(one, limit) for one in command.replacements],
+        "first out": [f"{one.kind} {one.namespace}/{one.name}" for one in command.evict_first],
         "risks": [f"{one.kind}: {one.pod}: {one.message}" for one in command.risks],
         "budgets": [_budget(one) for one in command.budgets],
         "moves": [f"{one.pod} -> {one.to}" for one in command.moves],

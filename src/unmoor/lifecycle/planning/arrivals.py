@@ -19,7 +19,7 @@ from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import best_node, musts_of
 from unmoor.engine.sites import OF_OFFERINGS, types_left
-from unmoor.lifecycle import provisioning
+from unmoor.lifecycle import provisioning, registration
 from unmoor.lifecycle.planning import commands
 from unmoor.lifecycle.planning.caches import Caches
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
@@ -72,6 +72,16 @@ class Arrivals:
     def next_s(self) -> float:
         """Seconds until the next machine is up; infinite when none is starting."""
         return min(self._due.values(), default=inf) - self._world.moment.mono
+
+    def admit_ready(self) -> None:
+        """Initialize the nodes that lack nothing: a controller does so before its first look."""
+        ready = list(registration.due_for_initialization(self._world))
+        for machine, node in ready:
+            self._due.pop(machine.name, None)
+            self._world.initialize(machine, node)
+        if ready:
+            self.seen.append(Arrival(0, (), tuple(node.name for _, node in ready), ()))
+            self._world.pass_time(0)
 
     def admit(self, before_command: int) -> bool:
         """Let everything happen that is due. Return whether a node or a pod has changed."""

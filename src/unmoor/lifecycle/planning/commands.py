@@ -108,8 +108,8 @@ def stranded_risks(command: document.Command, stranded: Container[Key]) -> Itera
     for move in command.moves:
         if key_of(move.pod) in stranded:
             message = (
-                f"it fits on {move.to} if all pods move as listed, but kube-scheduler is expected "
-                "to place the others so that no node takes it"
+                f"it fits on {move.to} if all pods move as listed, but kube-scheduler may "
+                "place the others so that no node takes it"
             )
             yield Risk(RiskKind.MAY_STAY_PENDING, move.pod, message)
 

@@ -68,9 +68,10 @@ class Destinations:
         going = [one.name for one in command.nodes]
         coming = precedence.Coming(world.launched, variants)
         rehearsal = precedence.Rehearsal(look, going, self._tainted, self._usage, coming)
-        is_by_size = any(row.is_for_price for row in methods.rows({command.method}))
+        rows = methods.rows({command.method})
+        is_by_size = any(row.is_for_price for row in rows)
         moved = [look.view.all(kinds.PODS)[key] for key in command.plan.placements]
-        order = precedence.best_order(rehearsal, moved, is_by_size=is_by_size)
+        order = precedence.best_order(rehearsal, moved, is_by_size=is_by_size, is_fixed=not rows)
         self.stranded, self.first = frozenset(pod.key for pod in order.stranded), order.first
         if (binding := _complete(rehearsal, order.played)) is None:
             return command

@@ -15,7 +15,7 @@ from typing import dataclass_transform
 
 import msgspec
 
-from unmoor.model.disruption import DisruptedNode
+from unmoor.model.disruption import DisruptedNode, Precedence
 from unmoor.model.requirement import NodeSelectorRequirement
 
 API_VERSION = "unmoor.dev/v1alpha1"
@@ -114,6 +114,7 @@ class Command(Part):
     nodes of the command are gone. A negative savingPerHour is a cost. Every command after the first
     isEstimate: the cluster's scheduler places the pods. Times are rough, from the plan's moment.
     Room is reserved for pods that wait for a node; the moves count on their being there.
+    The pods of the owners in evictFirst get their nodes before others are evicted.
 
     savingPerHour prices replacements at their cheapest offering; savingAtDearestPerHour in their
     dearest zone, as the controller does when it decides and records a command.
@@ -135,6 +136,7 @@ class Command(Part):
     duration_seconds: int
     saving_at_dearest_per_hour: float | None = None
     reserved: tuple[Binding, ...] = ()
+    evict_first: tuple[Precedence, ...] = ()
 
 
 class Totals(Part):

@@ -90,6 +90,7 @@ class Sequence:
         steps = self.scope.steps
         if steps is None:
             steps = max(NODE_STEPS // max(len(world.all(NODES)), 1), STEPS_LEAST)
+        self.arrivals.admit_ready()
         for number in range(steps):
             command = self._deletion() if self.scope.deleted and not number else self._next(number)
             if command is None:
@@ -98,7 +99,8 @@ class Sequence:
             is_estimate = bool(number or self.arrivals.seen)
             done = commands.carried_out(world, command, start_s, is_estimate=is_estimate)
             risks = (*commands.stranded_risks(done, self._destinations.stranded), *done.risks)
-            yield replace(done, risks=risks, reserved=_reserved(self._guests, command, done))
+            reserved, first = _reserved(self._guests, command, done), self._destinations.first
+            yield replace(done, risks=risks, reserved=reserved, evict_first=first)
         self._stop(f"stopped after {counted(steps, 'command')}; more may pay: raise --steps")
 
     def _look(self) -> Look:
