@@ -9,6 +9,7 @@ Must not: do anything itself.
 from __future__ import annotations
 
 import importlib
+import os
 from typing import Any
 
 import click
@@ -95,3 +96,5 @@ def main() -> None:
 
     `unmoor COMMAND --help` explains a command and shows an example.
     """
+    # numpy would start a thread for each core, which spins at first; we multiply no matrices.
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
