@@ -13,11 +13,11 @@ from unmoor.engine import judge
 from unmoor.engine.requests import Requests
 from unmoor.engine.scheduler.filtering import refusals_at, takers
 from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import musts_of, scores_of
+from unmoor.engine.scheduler.placing import scores_of
 from unmoor.engine.scheduler.scoring import totals_of
 from unmoor.engine.sites import Standing
 from unmoor.engine.weights import weight_of
-from unmoor.engine.wish import Wish, wish_of
+from unmoor.engine.wish import Wish
 from unmoor.model import kinds
 from unmoor.model.base import Key
 from unmoor.model.disruption import Precedence
@@ -134,14 +134,14 @@ class Binding:
         """R1: it lands on a node that is drained, so it gets a lasting place after all others."""
         if not may_return(pod):
             return False
-        wish = musts_of(pod, self._during.view)
+        wish = self._during.wish_of(pod)
         if not (sites := takers(wish, self._during)):
             return False
         totals = totals_of(len(sites), scores_of(wish, sites, self._during))
         return sites[totals.index(max(totals))].name not in self._after.sites
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
-        wish = musts_of(pod, self._after.view)
+        wish = self._after.wish_of(pod)
         allowed = [one.name for one in takers(wish, self._after)]
         if is_early and self._depends_on_others(wish):
             meanwhile = {one.name for one in takers(wish, self._during)}
@@ -179,7 +179,7 @@ def _given_up(musts: Wish, floor: Floor, node: str) -> tuple[str, ...]:
     """The preferences that the pod drops, in the engine's order, until the node takes it."""
     is_tainted = bool(floor.sites[node].place.taints)
     for level in range(musts.level):
-        wish = wish_of(musts.pod, floor.view, level, has_soft_taints=True)
+        wish = floor.wish_of(musts.pod, level)
         is_certain = level == musts.level - 1 and not is_tainted
         if is_certain or not refusals_at(wish, floor, node):
             return wish.given_up

@@ -23,7 +23,7 @@ from unmoor.engine.scheduler.scoring import HARD_AFFINITY_WEIGHT, counted_there
 from unmoor.engine.selection import Selection, Term, content_of, term_of
 from unmoor.engine.sites import Standing, Tenants
 from unmoor.engine.volumes import claims_of
-from unmoor.engine.wish import Spread, Wish, required_apart
+from unmoor.engine.wish import Spread, Wish, levels_of, required_apart, wish_of
 from unmoor.model import resources
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.node import Node
@@ -41,19 +41,37 @@ _Class: TypeAlias = tuple[str, bytes, bool]
 
 
 class Usage(Tenants):
-    """Also remembers what pods count for in the scores."""
+    """Also remembers what pods count for in the scores, and what they want."""
 
     def __init__(self) -> None:
         """Know no pod."""
         super().__init__()
         self._scored: dict[int, Resources] = {}
+        self._view: View | None = None
+        self._wishes: dict[tuple[int, int | None], Wish] = {}
 
     def counted(self, pod: Pod) -> Resources:
         """Return what a bound pod counts for in the free share of its node."""
-        key = id(self.of(pod).used)  # It is kept, and shared only by pods with the same containers.
+        try:
+            key = id(self.requests.of(pod))  # It is kept, and shared by pods of one size only.
+        except QuantityError:
+            return _counted(pod)
         if key not in self._scored:
             self._scored[key] = _counted(pod)
         return self._scored[key]
+
+    def wish_of(self, pod: Pod, view: View, level: int | None = None) -> Wish:
+        """Return what a pod wants at a level of giving up; None: only what it requires.
+
+        It is kept until another view is asked about, so ``view`` must not change.
+        """
+        if view is not self._view:
+            self._view, self._wishes = view, {}
+        key = (id(pod), level)  # The wish keeps the pod.
+        if key not in self._wishes:
+            level = levels_of(pod, has_soft_taints=True) if level is None else level
+            self._wishes[key] = wish_of(pod, view, level, has_soft_taints=True)
+        return self._wishes[key]
 
 
 class Site(Standing):
@@ -68,10 +86,10 @@ class Site(Standing):
         self.requested = resources.subtract(place.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
 
-    def take(self, wish: Wish) -> None:
+    def take(self, wish: Wish, usage: Usage) -> None:
         """Have a pod here that is bound, or as good as bound."""
         self.put(wish)
-        self.counted = resources.add(self.counted, _counted(wish.pod))
+        self.counted = resources.add(self.counted, usage.counted(wish.pod))
         self.requested = resources.subtract(self.place.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
 
@@ -137,6 +155,10 @@ class Floor:
             floor._count(pod, nodes)
         return floor
 
+    def wish_of(self, pod: Pod, level: int | None = None) -> Wish:
+        """Return ``Usage.wish_of``: on a floor of places, whose view does not change."""
+        return self._usage.wish_of(pod, self.view, level)
+
     def forget(self, node: str) -> None:
         """Something about this node, or about a pod on it, has changed."""
         self._stale.add(node)
@@ -196,7 +218,7 @@ class Floor:
 
     def take(self, name: str, wish: Wish) -> None:
         """Count a pod on a node of which the view does not know yet."""
-        self.sites[name].take(wish)
+        self.sites[name].take(wish, self._usage)
         self._count(wish.pod, {name: 1})
 
     def terminate(self, pod: Pod) -> None:

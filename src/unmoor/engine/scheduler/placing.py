@@ -253,10 +253,10 @@ def _is_liked(one: PreferredSchedulingTerm, site: Site) -> bool:
 def _untainted(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
     del floor
     tolerations = wish.pod.spec.tolerations
-    against = [
-        len(judge.taint_refusals(tolerations, site.place.taints, (taint.PREFER_NO_SCHEDULE,)))
-        if site.place.taints
-        else 0
-        for site in sites
-    ]
+    found: dict[bytes, int] = {}
+    for site in sites:
+        if site.shown not in found:
+            taints, effects = site.place.taints, (taint.PREFER_NO_SCHEDULE,)
+            found[site.shown] = len(judge.taint_refusals(tolerations, taints, effects))
+    against = [found[site.shown] for site in sites]
     return scoring.the_fewer_the_better(against)
