@@ -103,3 +103,12 @@ def test_a_time_that_utc_has_no_year_for_is_the_last_or_the_first(
 def test_a_year_has_four_digits() -> None:
     assert rfc3339(FIRST) == "0001-01-01T00:00:00Z"
     assert rfc3339_micro(LAST) == "9999-12-31T23:59:59.999999Z"
+
+
+@pytest.mark.parametrize(
+    ("past_s", "least_s", "wait_s"), [(0, 0, 10), (3, 0, 7), (3, -1, 7), (3, 7, 7), (3, 7.5, 17)]
+)
+def test_ticks_are_multiples_of_the_period_on_the_wall_clock(
+    past_s: float, least_s: float, wait_s: float
+) -> None:
+    assert Moment(NOW.plus(past_s), 1234.5).tick_s(10, least_s) == wait_s

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.app.small_dumps import surveyed
 from tests.plans.against_run import Trial
 from tests.plans.dumps import random_dump
@@ -37,3 +39,17 @@ def test_the_sequence_does_not_depend_on_the_name_of_a_replacement(tmp_path: Pat
     found = Trial(survey, is_bound=True).compare()
     assert found.run[0].replacements
     assert found.is_equal
+
+
+def test_a_ready_node_is_initialized_before_the_first_command(tmp_path: Path) -> None:
+    trial = Trial(surveyed(tmp_path, *random_dump(512)), is_bound=False, is_warm=False)
+    found = trial.compare(Scope(steps=1))
+    assert found.run == found.planned
+    assert found.run[0].nodes == set(trial.arrivals[0].started)
+
+
+@pytest.mark.parametrize("seed", [540, 1244])
+def test_timers_that_end_close_together_are_met_by_the_same_looks(
+    tmp_path: Path, seed: int
+) -> None:
+    assert Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=True).compare().is_equal

@@ -64,7 +64,7 @@ def test_a_plan_says_when_the_drain_of_a_deleted_node_would_stall(tmp_path: Path
     assert "the drain would stall" in command["risks"][0]["message"]
 
 
-@pytest.mark.parametrize("seed", [4, 9, 22])
+@pytest.mark.parametrize("seed", [4, 9, 22, 686])
 def test_pending_pods_get_legal_places_and_machines(tmp_path: Path, seed: int) -> None:
     items = random_dump(seed, has_pending=True)
     plan = planned(written(tmp_path, *items))

@@ -9,12 +9,13 @@ import pytest
 from tests import builders
 from tests.builders import at, moment
 from tests.policy.underused import LARGE, node, pod
-from unmoor.model.base import Object
-from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
+from unmoor.model.base import Object, ObjectMeta
+from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
 from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
+from unmoor.model.workload import ReplicaSet
 from unmoor.policy import largest_first
 from unmoor.policy.binding import size_of
 from unmoor.policy.drain import Plan
@@ -128,3 +129,57 @@ def test_who_cannot_be_read_is_taken_for_small() -> None:
 def test_pods_of_one_name_have_each_their_own_size() -> None:
     pods = [pod("web-1", "a", cpu=str(cores)) for cores in (1, 2, 4, 1)]
     assert [size_of(one) for one in pods] == [20, 22, 24, 20]
+
+
+def small_first(method: str = "drift") -> Disruption:
+    first = Precedence(
+        kind="ReplicaSet", namespace="shop", name="small", uid="uid-ReplicaSet-small"
+    )
+    return command(method, evict_first=(first,))
+
+
+CHOOSY = pod("small-1", "a", cpu="100m")
+OTHER = pod("big-1", "b", cpu="4")
+OWNER = ReplicaSet(metadata=ObjectMeta(name="small", namespace="shop", uid="uid-ReplicaSet-small"))
+NEVER_S = Settings().cadence.moved_pods_limit_s
+
+
+def refused_at(born_s: float) -> Pod:
+    return builders.changed(pod("small-2", ""), metadata__creation_timestamp=at(born_s))
+
+
+@pytest.mark.parametrize("method", ["drift", "consolidation"])
+@pytest.mark.parametrize(
+    ("theirs", "given", "is_held"),
+    [
+        pytest.param([CHOOSY], {}, True, id="not asked yet"),
+        pytest.param([CHOOSY], {"refused": CHOOSY.uid}, True, id="held by a budget"),
+        pytest.param([CHOOSY], {"after_s": NEVER_S - 1}, True, id="for long"),
+        pytest.param([CHOOSY], {"after_s": NEVER_S}, False, id="for too long"),
+        pytest.param([leaving(CHOOSY)], {}, True, id="terminating"),
+        pytest.param([], {}, True, id="gone, and its successor not made yet"),
+        pytest.param([refused_at(0)], {}, True, id="successor refused for a moment"),
+        pytest.param([refused_at(0)], {"after_s": 20}, False, id="successor fits nowhere"),
+        pytest.param([CHOOSY, refused_at(0)], {"after_s": 20}, False, id="and uses the budget up"),
+        pytest.param([CHOOSY, refused_at(-9e5)], {}, True, id="an older sibling fits nowhere"),
+        pytest.param([pod("small-2", "c")], {}, False, id="successor has a node"),
+    ],
+)
+def test_others_wait_for_an_owner_with_precedence(
+    method: str, theirs: list[Pod], given: dict[str, Any], *, is_held: bool
+) -> None:
+    turn = whose_turn(OWNER, *theirs, OTHER, of=small_first(method), **given)
+    assert turn == ([] if is_held else ["big-1"])
+
+
+def test_precedence_comes_before_size() -> None:
+    assert whose_turn(OWNER, BIG, SMALL, of=small_first("consolidation")) == ["small-1"]
+
+
+def test_nobody_waits_for_the_successor_of_an_owner_that_is_gone() -> None:
+    assert whose_turn(OTHER, of=small_first()) == ["big-1"]
+
+
+def test_a_critical_pod_does_not_wait_for_precedence() -> None:
+    critical = pod("big-1", "b", spec={"priorityClassName": "system-cluster-critical"})
+    assert whose_turn(OWNER, CHOOSY, critical, of=small_first()) == ["big-1"]

@@ -81,7 +81,8 @@ def waves_of(
 
 def reversed_wave(wave: list[Pod], *, is_by_size: bool) -> list[Pod]:
     """Return a wave with the pods that may come in any order the other way round."""
-    return sorted(wave[::-1], key=lambda pod: _lateness(pod, is_by_size=is_by_size))
+    backwards = wave[::-1]  # The sort is stable.
+    return sorted(backwards, key=lambda pod: _lateness(pod, is_by_size=is_by_size))
 
 
 def _lateness(pod: Pod, *, is_by_size: bool) -> tuple[int, int, int]:

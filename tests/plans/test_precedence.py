@@ -1,0 +1,86 @@
+"""No moved pod loses its only place to another: by the order of eviction, or by a spare machine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.app.small_dumps import kept, node, pod, surveyed, written
+from tests.plans.against_run import Trial
+from tests.plans.dumps import planned, random_dump
+from tests.plans.referee.inputs import catalogue
+from tests.plans.referee.review import review
+from unmoor.lifecycle.planning.sequence import Scope
+from unmoor.model import names
+from unmoor.model.base import JSON
+from unmoor.policy import consolidation, precedence
+from unmoor.policy.look import Look
+
+
+def tight(**web: Any) -> list[JSON]:
+    """``web-0`` fits onto ``a`` alone, which is the emptier node and draws ``api-0`` as well."""
+    on_a = {"nodeSelector": {names.HOSTNAME: "a"}}
+    moved = [pod("api-0", "old", "1500m"), pod("web-0", "old", "600m", **on_a | web)]
+    return [node("old", "m5.4xlarge"), kept("a"), kept("b"), pod("db-0", "b", "400m"), *moved]
+
+
+def first_of(directory: Path, *objects: JSON) -> list[tuple[str, int]]:
+    survey = surveyed(directory, *objects)
+    found = precedence.of_command(Look(survey.store, survey.moment), ["old"], is_by_size=True)
+    return [(one.name, one.turn) for one in found]
+
+
+@pytest.mark.parametrize(
+    ("web", "first"),
+    [
+        ({}, [("web", 0)]),
+        ({"nodeSelector": {}}, []),
+        ({"priorityClassName": names.SYSTEM_CLUSTER_CRITICAL}, []),  # R19
+        ({"tolerations": [{"operator": "Exists"}]}, []),  # R1
+    ],
+)
+def test_who_gets_precedence(tmp_path: Path, web: JSON, first: list[tuple[str, int]]) -> None:
+    assert first_of(tmp_path, *tight(**web)) == first
+
+
+@pytest.mark.parametrize("only", ["a", "b"])
+def test_a_tie_is_assumed_to_go_wrong(tmp_path: Path, only: str) -> None:
+    moved = pod("web-0", "old", "600m", nodeSelector={names.HOSTNAME: only})
+    nodes = node("old", "m5.4xlarge"), kept("a"), kept("b")
+    assert first_of(tmp_path, *nodes, pod("api-0", "old", "1500m"), moved) == [("web", 0)]
+
+
+def test_the_plan_names_the_order_and_the_controller_keeps_it(tmp_path: Path) -> None:
+    trial = Trial(surveyed(tmp_path, *tight()), is_bound=False)
+    assert trial.compare().is_equal
+    [planned_command], [command] = trial.plan, trial.commands.values()
+    assert [one.name for one in command.status.evict_first] == ["web"]
+    assert planned_command.evict_first == command.status.evict_first
+    assert "may-stay-pending" not in {one.kind for one in planned_command.risks}
+    assert command.status.message == ""
+
+
+@pytest.mark.parametrize(("owner", "is_held"), [("ReplicaSet", True), ("", False)])
+def test_several_nodes_stay_when_no_order_places_every_pod(
+    tmp_path: Path, owner: str, *, is_held: bool
+) -> None:
+    """The critical pod goes last, by when the other has taken its node; a naked one takes none."""
+    critical = {"priorityClassName": names.SYSTEM_CLUSTER_CRITICAL}
+    web = pod("web-0", "older", "1900m", **critical)
+    objects = [node("old"), node("older"), kept("a"), kept("b"), pod("db-0", "b", "1200m")]
+    survey = surveyed(tmp_path, *objects, web, pod("api-0", "old", "400m", owner))
+    command = consolidation.propose(Look(survey.store, survey.moment)).command
+    assert command is not None
+    assert len(command.nodes) == (1 if is_held else 2)
+
+
+@pytest.mark.parametrize("seed", [403, 513, 1080], ids=["precedence", "spare", "three spares"])
+def test_a_roll_leaves_no_pod_waiting_for_a_machine(tmp_path: Path, seed: int) -> None:
+    items = random_dump(seed)
+    trial = Trial(surveyed(tmp_path, *items), is_bound=False)
+    assert trial.compare(Scope(steps=2)).planned[0].replacements
+    first = next(iter(trial.commands.values()))
+    assert (first.phase, first.status.message) == ("Succeeded", "")
+    assert review(items, planned(written(tmp_path, *items)), catalogue()) == []
