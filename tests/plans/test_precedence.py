@@ -20,10 +20,10 @@ from unmoor.policy.look import Look
 
 
 def tight(**web: Any) -> list[JSON]:
-    """``web-0`` fits onto ``a`` alone, which is the emptier node and draws ``api-0`` as well."""
-    on_a = {"nodeSelector": {names.HOSTNAME: "a"}}
-    moved = [pod("api-0", "old", "1500m"), pod("web-0", "old", "600m", **on_a | web)]
-    return [node("old", "m5.4xlarge"), kept("a"), kept("b"), pod("db-0", "b", "400m"), *moved]
+    """``web-0`` fits onto ``b`` alone, which is the emptier node and draws ``api-0`` as well."""
+    on_b = {"nodeSelector": {names.HOSTNAME: "b"}}
+    moved = [pod("api-0", "old", "1500m"), pod("web-0", "old", "600m", **on_b | web)]
+    return [node("old", "m5.4xlarge"), kept("a"), kept("b"), pod("db-0", "a", "400m"), *moved]
 
 
 def first_of(directory: Path, *objects: JSON) -> list[tuple[str, int]]:
