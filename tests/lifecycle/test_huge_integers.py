@@ -23,12 +23,20 @@ from unmoor.engine.bulk.whatif import WhatIf
 from unmoor.engine.scenery import scene_of
 from unmoor.model import names
 from unmoor.model.base import Object
-from unmoor.model.disruption import Actual, DisruptionSpec, DisruptionStatus, MovedOwner, Priced
+from unmoor.model.disruption import (
+    Actual,
+    DisruptionSpec,
+    DisruptionStatus,
+    MovedOwner,
+    Precedence,
+    Priced,
+)
 from unmoor.model.kinds import KIND_OF, KINDS, PODS
 
 HUGE = (2**31, 2**63, 10**400, -(2**63) - 1)
 Path = tuple[str | int, ...]
 QUANTITY = "any resource"
+FIRST = Precedence(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
 MOVED = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
 ACTUAL = Actual(nodes=(Priced(name="a"),), replacements=(Priced(name="b"),))
 
@@ -93,7 +101,7 @@ def objects() -> list[Object]:
         msgspec.structs.replace(
             builders.disruption(nodes=("a",)),
             spec=DisruptionSpec(method="emptiness", moved=(MOVED,)),
-            status=DisruptionStatus(moved=(MOVED,), actual=ACTUAL),
+            status=DisruptionStatus(moved=(MOVED,), actual=ACTUAL, evict_first=(FIRST,)),
         ),
         builders.daemon_pod(on="a"),
         provisioner(limits={"resources": {"cpu": "100"}}, ttlSecondsAfterEmpty=30),

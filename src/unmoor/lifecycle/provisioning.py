@@ -28,7 +28,7 @@ from unmoor.lifecycle.refusals import Refused
 from unmoor.lifecycle.step import Step, join, spoken
 from unmoor.model.base import Key, Ref
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import MACHINES, NODES
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.observation import Asked
 from unmoor.model.pod import Pod
@@ -163,7 +163,29 @@ def planned(
 ) -> tuple[Scene, Plan]:
     """Return what is there for the pods that need a place, and where they go."""
     scene, moved = scene_for(view, wanting, types, batch, moment)
-    return scene, _solve(batch.solver, scene, wanting.pods, moved)
+    plan = _solve(batch.solver, scene, wanting.pods, moved)
+    if plan.machines and (kept := _kept_for_moved(view, batch.solver, scene, plan)):
+        other = msgspec.structs.replace(scene, promised={**kept, **scene.promised})
+        again = _solve(batch.solver, other, wanting.pods, moved)
+        if len(again.machines) < len(plan.machines) and again.refused.keys() <= plan.refused.keys():
+            return other, again
+    return scene, plan
+
+
+def _kept_for_moved(view: View, solver: Solver, scene: Scene, plan: Plan) -> dict[Key, str]:
+    """Where a command's pods, which would get a machine, fit if they come before all others.
+
+    The command has found places for them, which a greedy plan in another order may miss.
+    """
+    running = (one for one in view.sorted(DISRUPTIONS) if one.is_running)
+    owners = {owner.uid for one in running for owner in one.moved}
+    bought = (view.all(PODS)[key] for one in plan.machines for key in one.pods)
+    pods = [pod for pod in bought if (by := pod.metadata.controller) and by.uid in owners]
+    if not pods or len(pods) == len(plan.placements):
+        return {}
+    alone = solver.solve(scene, pods)
+    new = {one.name for one in alone.machines}
+    return {pod: to for pod, to in alone.placements.items() if to not in new}
 
 
 def scene_for(

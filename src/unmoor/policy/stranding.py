@@ -58,8 +58,9 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
         why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
         if is_small and not why:
             why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
-    # 001:80: a single node whose pods fit elsewhere is deleted.
-    if not why and is_for_price and (removal.is_replacement or len(going) > 1):
+    # 001:80: a single node whose pods fit elsewhere is deleted, unless they only seem to.
+    is_plain = len(going) == 1 and not (removal.is_replacement or _has_phantoms(simulation))
+    if not why and is_for_price and not is_plain:
         why = _crowded_out(rehearsed(look, going, removal.plan, (), is_by_size=True))
     return Refused(Reason.NO_PLACE, why) if why else None
 
@@ -70,12 +71,18 @@ def rehearsed(
     """Play a command's drain in the best order that is found; None above ``NODES_MAX`` nodes."""
     view, simulation = look.view, look.simulation
     moved = [view.all(kinds.PODS)[key] for key in plan.placements]
-    if simulation is None or len(moved) <= 1 or len(view.all(kinds.NODES)) > NODES_MAX:
+    if simulation is None or not moved or len(view.all(kinds.NODES)) > NODES_MAX:
         return None
     coming = Coming(variants={expected_name(m): _variants(simulation, m) for m in plan.machines})
     rehearsal = Rehearsal(look, going, tainted, Usage(), coming)
     usual = rehearsal.play(waves_of(view, going, plan.placements, is_by_size=is_by_size))
     return best_order(rehearsal, moved, is_by_size=is_by_size).played if usual.left else usual
+
+
+def _has_phantoms(simulation: Simulation) -> bool:
+    """The simulation counts pending pods on a node that is not up; the scheduler does not yet."""
+    starting = (one for one in simulation.scene.places if not one.is_up)
+    return any(not pod.node_name for one in starting for pod in one.pods)
 
 
 def _variants(simulation: Simulation, new: NewMachine) -> list[Place]:
@@ -88,8 +95,8 @@ def _crowded_out(played: Played | None) -> str:
         return ""
     return (
         f"pod {'/'.join(played.left[0].key)} would stay Pending: all pods fit if they are packed, "
-        "but kube-scheduler spreads them, and in no order of eviction that was tried it leaves a "
-        "place for each; more free room on the other nodes would allow this"
+        "but kube-scheduler, which binds one at a time, is expected to leave it no place in any "
+        "order of eviction that was tried; more free room on nodes that are up would allow this"
     )
 
 

@@ -175,7 +175,7 @@ class NodeAgents(Actor):
 
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Mark a node that is starting, or that has lost a pod with volumes."""
-        if kind == "Node" and old is not None and new is not None and not new.is_initialized:
+        if kind == "Node" and new is not None and not new.is_initialized:
             self.mark((new.name,))
         elif kind == "Pod" and new is None and old is not None and old.spec.volumes:
             self.mark((old.node_name,))
