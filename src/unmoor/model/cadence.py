@@ -22,7 +22,8 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
 
     # Deprovisioning
     deprovisioning_poll_s: Annotated[
-        float, Meta(description="between two searches for something to deprovision")
+        float,
+        Meta(description="between two searches for a command, at multiples on the wall clock"),
     ] = 10.0
     deprovisioning_again_s: Annotated[
         float, Meta(description="until the next search, after one that found something")
