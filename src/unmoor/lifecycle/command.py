@@ -42,7 +42,6 @@ from unmoor.lifecycle.command_phases import (
     Uncordoned,
     Withdrawn,
     phase_of,
-    reached,
     remembered,
     writing,
 )
@@ -268,7 +267,7 @@ def _write(
 
     ``more``: what is added to ``left_out``, ``launched`` or ``homeless``; other fields whole.
     """
-    status = reached(command, phase, moment)
+    status = report.reached(command, phase, moment)
     if message:
         status["message"] = message
     status |= {_FIELDS[name]: added for name, added in more.items() if added}

@@ -390,15 +390,3 @@ def _is_taken_back(node: Node, command: Disruption) -> bool:
     """The mark came with the cordon; the mark alone means that a person took the cordon away."""
     is_marked = node.disruption == command.name
     return is_marked and not node.is_cordoned and not node.is_deleting
-
-
-def reached(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
-    """Return what the status says of a phase; its beginning moves only with the phase."""
-    status: dict[str, Any] = {"phase": phase}
-    if phase is not command.phase:
-        status["phaseSince"] = moment.wall
-    if command.status.started_at is None:
-        status["startedAt"] = moment.wall
-    if phase.is_final:
-        status["finishedAt"] = moment.wall
-    return status

@@ -8,12 +8,20 @@ Must not: decide anything.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import Ref
-from unmoor.model.disruption import DisruptedNode, Disruption, LeftOut, LeftOutReason
+from unmoor.model.disruption import (
+    DisruptedNode,
+    Disruption,
+    DisruptionPhase,
+    LeftOut,
+    LeftOutReason,
+)
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import Machine
+from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Problem
 from unmoor.model.validation import cut
@@ -191,3 +199,15 @@ def _about(
         event=event,
         is_warning=is_warning,
     )
+
+
+def reached(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
+    """Return what the status says of a phase; its beginning moves only with the phase."""
+    status: dict[str, Any] = {"phase": phase}
+    if phase is not command.phase:
+        status["phaseSince"] = moment.wall
+    if command.status.started_at is None:
+        status["startedAt"] = moment.wall
+    if phase.is_final:
+        status["finishedAt"] = moment.wall
+    return status

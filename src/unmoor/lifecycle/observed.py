@@ -17,7 +17,8 @@ from typing import TypeVar
 import msgspec
 
 from unmoor.lifecycle import doubtful
-from unmoor.lifecycle.command_phases import Memory, reached
+from unmoor.lifecycle.command_phases import Memory
+from unmoor.lifecycle.command_report import reached
 from unmoor.lifecycle.effects import (
     AnyEffect,
     Avoid,

@@ -31,10 +31,10 @@ from unmoor.policy.simulation import is_moved
 
 NODES_MAX = 500
 """Scoring each pod on more nodes would take longer than the rest of a look."""
-SCORES_MAX = 30_000
-"""With more pods times nodes than this, no other order is tried."""
+SCORES_MAX = 300_000
+"""Orders times pods times nodes: about a second and a half."""
 ATTEMPTS = 4
-"""So many orders are rehearsed, the usual one included."""
+"""So many orders are rehearsed at most, the usual one included."""
 
 
 class Coming(NamedTuple):
@@ -102,7 +102,7 @@ def of_command(look: Look, going: Sequence[str], *, is_by_size: bool) -> tuple[P
     """Return who goes first when these nodes are drained now, with all replacements up."""
     view = look.view
     moved = [pod for name in going for pod in view.pods_on(name) if is_moved(pod)]
-    if not _is_searched(view, moved) or look.simulation is None:
+    if attempts_for(view, len(moved)) == 1 or look.simulation is None:
         return ()
     tainted = {node.name for node in view.sorted(kinds.NODES) if node.is_going_soon}
     return best_order(Rehearsal(look, going, tainted, Usage()), moved, is_by_size=is_by_size).first
@@ -115,13 +115,14 @@ def best_order(
 
     ``is_fixed``: only the usual order is possible, as in a drain that no command has begun.
     """
-    view, is_searched = rehearsal.view, not is_fixed and _is_searched(rehearsal.view, moved)
+    view = rehearsal.view
+    attempts = 1 if is_fixed else attempts_for(view, len(moved))
     keys = [pod.key for pod in moved]
     # Chance decides between equal nodes, and between pods that are evicted together.
-    is_small = is_searched and len(view.all(kinds.NODES)) <= binding.NODES_MAX
+    is_small = attempts > 1 and len(view.all(kinds.NODES)) <= binding.NODES_MAX
     first: tuple[Precedence, ...] = ()
     tried: list[Order] = []
-    while len(tried) < (ATTEMPTS if is_searched else 1):
+    while len(tried) < attempts:
         waves = waves_of(view, rehearsal.going, keys, is_by_size=is_by_size, first=first)
         played = rehearsal.play(waves)
         left = {pod.key: pod for pod in played.left}
@@ -135,9 +136,12 @@ def best_order(
     return min(tried, key=lambda one: (len(one.played.left), len(one.stranded)))
 
 
-def _is_searched(view: View, moved: Collection[Pod]) -> bool:
+def attempts_for(view: View, pods: int) -> int:
+    """Return how many orders may be rehearsed for so many moved pods; at least the usual one."""
     nodes = len(view.all(kinds.NODES))
-    return len(moved) > 1 and nodes <= NODES_MAX and nodes * len(moved) <= SCORES_MAX
+    if pods <= 1 or nodes > NODES_MAX:
+        return 1
+    return min(max(SCORES_MAX // (nodes * pods), 1), ATTEMPTS)
 
 
 def _promoted(first: tuple[Precedence, ...], stranded: Sequence[Pod]) -> tuple[Precedence, ...]:

@@ -30,9 +30,6 @@ from unmoor.policy.command import Command
 from unmoor.policy.look import Look
 from unmoor.policy.simulation import Simulation
 
-ATTEMPTS = 3
-"""Where no order of eviction places every pod, those that are left are placed first so often."""
-
 
 class Destinations:
     """Predicts for the commands of one sequence, in their order."""
@@ -95,7 +92,7 @@ class Destinations:
 
 def _complete(rehearsal: precedence.Rehearsal, played: precedence.Played) -> Binding | None:
     """A node for every pod, if need be in an order that no drain has; None when none is found."""
-    for _ in range(ATTEMPTS):
+    for _ in range(1, precedence.attempts_for(rehearsal.view, sum(map(len, played.waves)))):
         if not played.left:
             break
         keys = {pod.key for pod in played.left}
