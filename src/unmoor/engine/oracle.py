@@ -68,11 +68,11 @@ def solve(scene: Scene, pods: Iterable[Pod]) -> Plan:
     return Run(scene).solve(pods)
 
 
-def order_of(pod: Pod, wish: Wish) -> tuple[int, int, datetime, str]:
-    """The largest first, then the oldest (spec 9.3). ``wish``: of the pod, or of an equal one."""
+def order_of(pod: Pod, wish: Wish) -> tuple[int, int, datetime, Key, str]:
+    """The largest first, then the oldest (spec 9.3, R78). ``wish``: of it, or of an equal pod."""
     created = pod.metadata.creation_timestamp or _NEVER
     requests = wish.requests
-    return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.uid)
+    return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.key, pod.uid)
 
 
 def standing_refusals(wish: Wish, company: Company, site: Standing) -> Refusals:
