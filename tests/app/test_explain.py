@@ -148,3 +148,13 @@ async def test_a_live_cluster_is_only_listed_as_the_reader_role_allows(tmp_path:
 
         assert {one.verb for one in cluster.asked} == {"list"}
         assert all(allows(one, "rbac-reader.yaml") for one in cluster.asked)
+
+
+def test_a_what_if_changes_the_answer_and_is_noted() -> None:
+    call, edit = "explain node/ip-10-0-13-200.ec2.internal", "pdb/shop/cart.spec.minAvailable=2"
+    said = run(f"{call} --set {edit}")
+
+    assert "blocked (pod budgets)" in run(call)
+    assert "blocked (pod budgets)" not in said
+    assert f"Note: what if {edit}" in said
+    assert 'did you mean "shop/cart"?' in run(f"{call} --set pdb/shop/kart.spec.x=1", code=2)

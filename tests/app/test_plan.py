@@ -16,6 +16,7 @@ from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
 
 SAMPLE = str(ROOT / "examples/sample-cluster.json.gz")
+OF_CART = "ip-10-0-13-200.ec2.internal"
 GENERAL = "provisioner/general.spec"
 
 
@@ -74,6 +75,9 @@ def test_what_an_edit_rolls(what_if: str, reason: str | None) -> None:
         (f"--set {GENERAL}.ttlSecondsUntilExpired=-1", "spec.ttlSecondsUntilExpired"),
         ("--set provisioner/general.metadata.name=x", "write KIND/NAME.spec.FIELD=VALUE"),
         ("--set settings.unmoor.leastSaving=much", "data[unmoor.leastSaving]"),
+        ("--set pdb/shop/cart.spec.maxUnavailable=1", "the other one to null"),
+        ("--set pdb/shop/cart.spec.minAvailable=-1", "write 2, or 50%"),
+        ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "another selector"),
         ("--delete service/a", "one of node, pod, pdb"),
         ("--delete pdb/shop/kart", 'did you mean "shop/cart"?'),
         ("--image nobody=ami-1", 'no node template in use "nobody"'),
@@ -169,3 +173,25 @@ def test_a_replacement_is_priced_in_its_cheapest_and_its_dearest_zone(tmp_path: 
 
     assert "(0.8000 USD/h), unverified in the dearest zone" in said
     assert "assume: might save 511 USD a month (0.7000 USD/h)" in said
+
+
+@pytest.mark.parametrize(
+    ("edits", "allowed"),
+    [
+        (["minAvailable=2"], 1),
+        (["minAvailable=34%"], 1),
+        (["minAvailable=null", "maxUnavailable=2"], 2),
+        (["minAvailable=null", "maxUnavailable=0"], 0),
+    ],
+)
+def test_an_edited_budget_is_counted_again(edits: list[str], allowed: int) -> None:
+    options = [f"--set=pdb/shop/cart.spec.{one}" for one in edits]
+    [command] = planned(f"--delete=node/{OF_CART}", "--steps=1", *options)["commands"]
+
+    assert [one["allowed"] for one in command["budgets"] if one["name"] == "shop/cart"] == [allowed]
+
+
+def test_a_drain_that_would_hang_is_said_beside_the_headline() -> None:
+    said = " ".join(run(f"--delete=node/{OF_CART}", "--steps=1").stdout.split())
+
+    assert "Command 1 hangs until shop/cart allows an eviction" in said.partition("Goes first")[0]

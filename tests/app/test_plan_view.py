@@ -42,7 +42,7 @@ def test_the_answer_comes_first_and_the_evidence_after_it() -> None:
         "node-0 m5.xlarge 146 ████······ 40% gone in #1",
         "node-1 m5.xlarge 146 ████······ 40% ████▒▒▒▒·· 80%",
         "1. PDB shop/b3: 219 USD a month (estimate for --wait 1h)",
-        "2. PDB shop/b1: at most 73 USD a month",
+        "2. PDB shop/b1: at most 73 USD a month (not simulated: the price of its nodes)",
         "not-cheaper (2 nodes) - node-1, node-3: nothing cheaper would do",
     ):
         assert part in rest

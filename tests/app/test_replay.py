@@ -145,3 +145,17 @@ def test_objects_that_no_api_server_would_hold_do_not_end_a_replay(tmp_path: Pat
     lost["metadata"]["namespace"] = "Not A Name"
     del unversioned["metadata"]["ownerReferences"][0]["apiVersion"]
     assert replayed(tmp_path, *TWO, bare, agent, lost, unversioned).removed_nodes == ("b",)
+
+
+@pytest.mark.parametrize(
+    ("edit", "nodes"),
+    [
+        ("provisioner/workers.spec.weight=1", 1),
+        ("provisioner/workers.spec.consolidation.enabled=false", 2),
+        ("settings.unmoor.nodesGoingMost=0", 2),
+    ],
+)
+def test_a_what_if_is_replayed(tmp_path: Path, edit: str, nodes: int) -> None:
+    call = ["sim", "replay", "--from", str(written(tmp_path, *TWO)), "--hours=0.05", "-o", "json"]
+    result = CliRunner().invoke(main, [*call, "--set", edit], catch_exceptions=False)
+    assert json.loads(result.stdout)["figures"]["nodesAfter"] == nodes

@@ -38,3 +38,11 @@ class PodDisruptionBudget(Object):
 
     spec: PodDisruptionBudgetSpec = PodDisruptionBudgetSpec()
     status: PodDisruptionBudgetStatus = PodDisruptionBudgetStatus()
+
+
+def scaled(value: int | str, whole: int) -> int:
+    """Return a number, or a percentage of a whole, rounded up."""
+    if isinstance(value, int):
+        return value
+    percent = int(value.rstrip("%")) if value.rstrip("%").isdigit() else 0
+    return -(-percent * whole // 100)

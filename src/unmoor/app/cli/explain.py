@@ -14,7 +14,7 @@ import click
 
 from unmoor.app.cli.command import Command, Failure, output_option
 from unmoor.app.cli.shutdown_options import override_options
-from unmoor.app.cli.source import Source, read_survey, source_options
+from unmoor.app.cli.source import Source, read_survey, set_option, source_options
 
 if TYPE_CHECKING:
     from unmoor.lifecycle.shutdown.preview import Overrides
@@ -37,14 +37,22 @@ COMPARED_MAX = 5_000
         "unmoor explain node/ip-10-0-1-17",
         "unmoor explain pod/shop/cart-0 --from cluster.json.gz",
         "unmoor explain nodepool/default -o json",
+        "unmoor explain node/ip-10-0-1-17 --set pdb/shop/cart.spec.minAvailable=2",
         "unmoor explain shutdown node/ip-10-0-1-17 --config kubelet-config.yaml",
     ),
 )
 @click.argument("target", metavar="OBJECT", nargs=-1, required=True)
 @source_options
+@set_option
 @override_options
 @output_option
-def explain(target: tuple[str, ...], source: Source, overrides: Overrides, output: str) -> None:
+def explain(
+    target: tuple[str, ...],
+    source: Source,
+    edits: tuple[str, ...],
+    overrides: Overrides,
+    output: str,
+) -> None:
     """Say why a node stays or goes, or why a pod has no place. Changes nothing.
 
     OBJECT is node/NAME, pod/[NAMESPACE/]NAME, provisioner/NAME (or nodepool/NAME), or
@@ -76,7 +84,7 @@ def explain(target: tuple[str, ...], source: Source, overrides: Overrides, outpu
     topic, more = ("shutdown", [overrides]) if is_shutdown else (kind, [])
     module = importlib.import_module(f"unmoor.lifecycle.explaining.{topic}")
     with without_gc():
-        survey = read_survey(source)
+        survey = read_survey(source, edits=edits)
         view, moment = survey.store, survey.moment
         subject = _find(view, kind, typed, parts, survey.warnings())
         found = translated(view, module.explain(view, moment, subject, *more))

@@ -14,9 +14,9 @@ import click
 import msgspec
 
 from unmoor.app.cli.command import DURATION, Command, F
-from unmoor.app.cli.source import Source, read_survey, source_options, status_line
+from unmoor.app.cli.source import Source, read_survey, set_option, source_options, status_line
 from unmoor.app.survey import Survey, pool_edits
-from unmoor.app.survey.assembly import consolidation_hint, controller_note, with_rare_gc, without_gc
+from unmoor.app.survey.assembly import controller_note, with_rare_gc, without_gc
 from unmoor.lifecycle.planning import document, report, what_if
 from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.projection import Projection
@@ -89,12 +89,7 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
     is_flag=True,
     help="Plan again without each blocker, for the exact saving that its what-if shows. Slower.",
 )
-@_repeated(
-    "--set",
-    "edits",
-    "KIND/NAME.PATH=VALUE",
-    "What if this field had this value (JSON or text; null removes it)? Also settings.KEY=VALUE.",
-)
+@set_option
 @_repeated(
     "--delete", "deletions", "KIND/NAME", "What if node/X, pod/NS/X or pdb/NS/X were deleted?"
 )
@@ -154,10 +149,10 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
             what_if.go_to(world, asked.at)
     with status_line() as show:
         found = report.plan_of(world, world.moment, scope, show)
-    pools = world.sorted(kinds.PROVISIONERS)
-    followed = {consolidation_hint(one.name) for one in pools if one.is_consolidation_enabled}
-    needless = followed | {controller_note(survey.controller)}  # the plan has a field for that
-    about_input = [line for line in survey.warnings() if line not in needless]
+    notes = pool_edits.notes_after(survey, world)
+    needless = controller_note(survey.controller)  # the plan has a field for that
+    kept = tuple(line for line in notes if line != needless)
+    about_input = msgspec.structs.replace(survey, notes=kept).warnings()
     edits = {
         "set": asked.edits,
         "delete": asked.deletions,

@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from unmoor.app.cli.command import Command, Failure, FiniteRange, output_option, print_json
-from unmoor.app.cli.source import Source, read_survey, source_options, status_line
+from unmoor.app.cli.source import Source, read_survey, set_option, source_options, status_line
 from unmoor.model import settings
 from unmoor.model.money import usd, usd_per_h
 from unmoor.model.wording import counted, named
@@ -22,9 +22,10 @@ if TYPE_CHECKING:
     from unmoor.app.replay.run import Report
 
 EXAMPLES_SHOWN = 3
+SETTING = "settings."
 
 
-def _settings(_context: click.Context, _option: object, given: tuple[str, ...]) -> dict[str, str]:
+def _settings(_context: object, _option: object, given: tuple[str, ...]) -> dict[str, str]:
     if wrong := [one for one in given if "=" not in one]:
         raise click.BadParameter(f"{wrong[0]!r} is not KEY=VALUE")
     found = dict(one.split("=", 1) for one in given)
@@ -65,11 +66,14 @@ def _settings(_context: click.Context, _option: object, given: tuple[str, ...]) 
     callback=_settings,
     help="Override a key of the settings ConfigMap. May be repeated.",
 )
+@set_option
 @click.option(
     "--expect", default="", metavar="FILE", help="Fail unless the result meets this YAML file."
 )
 @output_option
-def replay(source: Source, expect: str, output: str, **scenario: Any) -> None:
+def replay(
+    source: Source, edits: tuple[str, ...], expect: str, output: str, **scenario: Any
+) -> None:
     """Bring a cluster up in memory, let unmoor run it, and report cost, moves and violated wishes.
 
     The same dump, options and seed give the same report. A live cluster is only read.
@@ -78,7 +82,10 @@ def replay(source: Source, expect: str, output: str, **scenario: Any) -> None:
     from unmoor.sim import virtual  # noqa: PLC0415
 
     expected = expectations.read(expect) if expect else expectations.Expectations()
-    survey = read_survey(source, keeps_raw=True)
+    # The controller reads its settings from the ConfigMap, which a what-if does not edit.
+    said = tuple(one.removeprefix(SETTING) for one in edits if one.startswith(SETTING))
+    scenario["settings"] = _settings(None, None, said) | scenario["settings"]
+    survey = read_survey(source, keeps_raw=True, edits=edits)
     with status_line() as show:
         report = virtual.run(run.replay(survey, run.Scenario(**scenario), show))
     unmet = list(expectations.unmet(expected, report, survey.store))

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -80,6 +80,16 @@ _OPTIONS: tuple[Callable[[Any], Any], ...] = (
 )
 
 
+set_option = click.option(
+    "--set",
+    "edits",
+    multiple=True,
+    metavar="KIND/NAME.PATH=VALUE",
+    help="What if this field had this value (JSON or text; null removes it)? Also "
+    "settings.KEY=VALUE. May be repeated.",
+)
+
+
 def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the shared options; the command receives them as one parameter, ``source``."""
 
@@ -102,16 +112,26 @@ def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def read_survey(source: Source, *, keeps_raw: bool = False) -> Survey:
+def read_survey(source: Source, *, keeps_raw: bool = False, edits: Sequence[str] = ()) -> Survey:
     """Read the cluster, with progress on stderr. The caller prints ``Survey.warnings()``.
 
-    ``keeps_raw``: for ``survey.export``. Raises Failure, and the client's errors.
+    ``keeps_raw``: for ``survey.export``. ``edits``: the values of ``set_option``. Raises Failure,
+    and the client's errors.
     """
     from unmoor.app.survey import assembly, offerings  # noqa: PLC0415 - heavy
 
     prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest)
     with reading(source, keeps_raw=keeps_raw) as found:
-        return assembly.assemble(found, prices, source.cluster_name)
+        survey = assembly.assemble(found, prices, source.cluster_name)
+    if not edits:
+        return survey
+    from unmoor.app.survey import pool_edits  # noqa: PLC0415
+    from unmoor.lifecycle.planning.what_if import WhatIfError  # noqa: PLC0415
+
+    try:
+        return pool_edits.edited(survey, edits)
+    except WhatIfError as error:
+        raise click.BadParameter(str(error), param_hint="--set") from None
 
 
 @contextmanager

@@ -12,13 +12,13 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC
 
 from unmoor.lifecycle.planning import document
-from unmoor.lifecycle.planning.blockers import lapses
+from unmoor.lifecycle.planning.blockers import LIFTED_SETTINGS, lapses
 from unmoor.lifecycle.planning.document import Command, Plan
 from unmoor.model.money import HOURS_PER_MONTH, monthly
 from unmoor.model.wording import counted, named
 from unmoor.policy.costs import total
 from unmoor.policy.methods import METHODS
-from unmoor.policy.verdict import Reason
+from unmoor.policy.verdict import Method, Reason
 
 Row = tuple[str, str]
 """A label and its text."""
@@ -165,6 +165,13 @@ def cautions(plan: Plan) -> list[str]:
     if plan.controller != "unmoor":
         other = "" if plan.controller == "none" else f": {plan.controller} does"
         found.append(f"This predicts unmoor, which does not run this cluster{other}.")
+    for number, command in enumerate(plan.commands, 1):
+        closed = tuple(one.name for one in command.budgets if one.allowed <= 0)
+        if closed and command.method == Method.TERMINATION:
+            found.append(
+                f"Command {number} hangs until {named(closed)} allows an eviction; its time and"
+                " saving assume that this is so at once."
+            )
     if unpriced := plan.before.unpriced_nodes:
         found.append(
             f"Price unknown for {unpriced:,} of {counted(plan.before.nodes, 'node')}:"
@@ -263,20 +270,26 @@ def worth(plan: Plan, blocker: document.Blocker) -> str:
     """Say what lifting this blocker alone would save on top of the plan."""
     if blocker.saving_per_month is None:
         return "saving unknown (no price)"
-    if blocker.saving_per_month <= 0:
+    if blocker.saving_per_month < 0:
+        return f"no saving: without it the plan ends {monthly(-blocker.saving_per_month)} higher"
+    if blocker.saving_per_month == 0:
         return "no saving by itself"
     amount = f"{'' if blocker.is_simulated else 'at most '}{monthly(blocker.saving_per_month)}"
     if blocker.is_simulated and not blocker.is_replanned:
         amount += " (estimate for --wait 1h)"
+    elif not blocker.is_simulated:
+        amount += " (not simulated: the price of its nodes)"
     return amount if plan.is_safe else f"{amount} (unverified)"
 
 
 def why_stays(node: document.Node) -> Row:
-    """Choose the reason and message that best tell why a node is left at the end."""
+    """Choose the reason, with its setting, and the message that best tell why a node stays."""
     telling = [one for one in node.stays if one.reason not in ROUTINE] or node.stays[-1:]
     if not telling:
         return "not-reached", "the plan ended before it decided on this node"
-    return telling[0].reason, telling[0].message
+    reason, message = telling[0].reason, telling[0].message
+    setting = next((f", {key}" for key in LIFTED_SETTINGS if key in message), "")
+    return reason + setting, message
 
 
 def left_out(one: document.LeftOut) -> str:

@@ -146,7 +146,8 @@ def consolidation_hint(pool: str) -> str:
     """Return the note for a NodePool whose consolidation is off."""
     return (
         f"NodePool {pool} does not consolidate underutilized nodes; to see what that would "
-        f"save: unmoor plan --set nodepool/{pool}.spec.disruption.consolidateAfter=0s "
+        "save, add to plan, explain or sim replay: "
+        f"--set nodepool/{pool}.spec.disruption.consolidateAfter=0s "
         f"--set nodepool/{pool}.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
     )
 

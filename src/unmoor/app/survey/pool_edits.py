@@ -1,4 +1,4 @@
-"""``--set`` in a NodePool's own fields: the NodePool is edited, and converted again.
+"""``--set`` on a survey; in a NodePool's own fields, the NodePool is edited and converted again.
 
 Must not: map a field itself (``karpenter``).
 """
@@ -6,16 +6,19 @@ Must not: map a field itself (``karpenter``).
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from copy import copy
 
-from unmoor.app.survey import karpenter, v1
+from msgspec.structs import replace
+
+from unmoor.app.survey import adoption, karpenter, v1
+from unmoor.app.survey.assembly import consolidation_hint
 from unmoor.app.survey.result import Survey
 from unmoor.lifecycle import disruption_conditions
 from unmoor.lifecycle.explaining.vocabulary import translated
 from unmoor.lifecycle.planning import what_if
 from unmoor.lifecycle.planning.projection import Projection
-from unmoor.model import provisioner
+from unmoor.model import kinds, provisioner
 
 _V1ALPHA5_ONLY = {*provisioner.ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
 _NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
@@ -47,6 +50,29 @@ def set_fields(world: Projection, survey: Survey, texts: Iterable[str]) -> None:
         world.stamp()
         world.mark(disruption_conditions.PARTS)
     what_if.set_fields(world, others)
+
+
+def edited(survey: Survey, texts: Collection[str]) -> Survey:
+    """Make the edits of ``set_fields`` in the survey's store, with the drift that they cause.
+
+    Return the survey with a note that says so. Raises WhatIfError.
+    """
+    before = Projection(survey.store, survey.moment)
+    after = Projection(before, survey.moment)
+    set_fields(after, survey, texts)
+    for kind in kinds.KINDS.values():
+        for key, one in after.all(kind).items():
+            if one != before.all(kind).get(key):
+                adoption.put(survey.store, one)
+    survey.store.configure(after.settings)
+    return replace(survey, notes=(f"what if {'; '.join(texts)}", *notes_after(survey, after)))
+
+
+def notes_after(survey: Survey, world: Projection) -> list[str]:
+    """Return the survey's notes without the hints that the edits of ``world`` have followed."""
+    pools = world.sorted(kinds.PROVISIONERS)
+    followed = {consolidation_hint(one.name) for one in pools if one.is_consolidation_enabled}
+    return [one for one in survey.notes if one not in followed]
 
 
 def _converted(survey: Survey, pool: v1.NodePool) -> tuple[provisioner.Provisioner, list[str]]:

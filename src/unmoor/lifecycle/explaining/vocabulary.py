@@ -26,6 +26,7 @@ _NODE_POOL_FIELDS = {
         "does not set consolidationPolicy WhenEmptyOrUnderutilized with a consolidateAfter other "
         "than Never"
     ),
+    "does not set ttlSecondsUntilExpired": "has no expireAfter other than Never",
     "ttlSecondsUntilExpired": "expireAfter",
     "ttlSecondsAfterEmpty": "consolidateAfter",
     "spec.limits.resources": "spec.limits",

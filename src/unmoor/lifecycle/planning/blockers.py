@@ -36,7 +36,10 @@ RESPECT = "unmoor.movedWorkloadRespect"
 TYPE_RESPECT = "unmoor.replacedTypeRespect"
 LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
-    "unmoor.leastSaving": (0.0, "lower it"),
+    "unmoor.leastSaving": (
+        0.0,
+        "lower it: it is the share of the price that a replacement must save",
+    ),
     RESPECT: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
     TYPE_RESPECT: (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),

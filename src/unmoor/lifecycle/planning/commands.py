@@ -134,11 +134,12 @@ def described(
 def _node_budgets(
     world: Projection, command: Command, going: Sequence[Candidate]
 ) -> Iterator[BudgetUse]:
+    called = {one.provisioner.name: one.provisioner.converted_from for one in going}
     for row in methods.rows({command.method}):
         used = Counter(one.provisioner.name for one in going)
         left = allowance.left(Look(world, world.moment), going, row.budget)
         for name, allowed in sorted(left.items()):
-            yield BudgetUse(kinds.PROVISIONERS.kind, name, used[name], allowed)
+            yield BudgetUse(called[name] or kinds.PROVISIONERS.kind, name, used[name], allowed)
 
 
 def _pod_budgets(world: Projection, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:

@@ -16,10 +16,12 @@ from typing import Any
 
 import msgspec
 from msgspec import inspect
+from msgspec.structs import replace
 
 from unmoor.lifecycle import conditions, disruption_conditions
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import duration, kinds, node_template, provisioner, settings
+from unmoor.model.disruption_budget import PodDisruptionBudget, scaled
 from unmoor.model.drift_fields import Reason
 from unmoor.model.kinds import Resource
 from unmoor.model.machine import MACHINE_DRIFTED
@@ -40,6 +42,7 @@ AHEAD_MAX_S = 10 * 366 * 86_400
 EDIT = re.compile(
     r"(?P<object>[^=]+?)\.(?P<path>(?:spec|metadata)\.[^=]+)=(?P<value>.*)", re.DOTALL
 )
+_PODS_OR_PERCENT = re.compile(r"[0-9]{1,9}|(100|[0-9]{1,2})%")
 _EDITABLE = ("spec.", "metadata.labels.", "metadata.annotations.")
 
 
@@ -94,16 +97,38 @@ def set_fields(world: Projection, texts: Collection[str]) -> None:
                 f'"{text}": write KIND/NAME.spec.FIELD=VALUE, KIND/NAME.metadata.labels.KEY=VALUE '
                 "(or annotations), or settings.KEY=VALUE"
             )
-        # A budget's status would not follow its spec: it can only be deleted.
-        old = _find(world, said["object"], [one for one in KINDS if one != "pdb"])
+        old = _find(world, said["object"], KINDS)
         edited[kinds.ref_of(old)] = new = with_field(
             old, said["path"], said["value"], said["object"]
         )
+        if isinstance(new, PodDisruptionBudget) and new.spec.selector != old.spec.selector:
+            raise WhatIfError(f'"{text}": a plan cannot recount a budget with another selector')
         world.put(new)
     for one in edited.values():
         _validate(one)
+        if isinstance(one, PodDisruptionBudget):
+            world.put(_recounted(one))
     if texts:
         world.mark(disruption_conditions.PARTS)
+
+
+def _recounted(budget: PodDisruptionBudget) -> PodDisruptionBudget:
+    """With the status that the disruption controller would write for the same pods."""
+    spec, status, called = budget.spec, budget.status, f"pdb/{'/'.join(budget.key)}"
+    given = [one for one in (spec.min_available, spec.max_unavailable) if one is not None]
+    if len(given) != 1:
+        raise WhatIfError(
+            f"{called}: one of spec.minAvailable and spec.maxUnavailable must be set; --set the "
+            "other one to null"
+        )
+    if not _PODS_OR_PERCENT.fullmatch(str(given[0])):
+        raise WhatIfError(f'{called}: "{given[0]}" is no number of pods: write 2, or 50%')
+    amount = scaled(given[0], status.expected_pods)
+    desired = amount if spec.max_unavailable is None else max(status.expected_pods - amount, 0)
+    allowed = max(status.current_healthy - desired, 0)
+    return replace(
+        budget, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
+    )
 
 
 def _set_settings(world: Projection, data: dict[str, str]) -> None:

@@ -14,14 +14,13 @@ from typing import Any, ClassVar
 
 from unmoor.model import selector
 from unmoor.model.base import JSON, Object
-from unmoor.model.disruption_budget import PodDisruptionBudget
+from unmoor.model.disruption_budget import PodDisruptionBudget, scaled
 from unmoor.model.kinds import BUDGETS, DEPLOYMENTS, JOBS, KINDS, PODS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.pod import Pod
 from unmoor.model.workload import WorkloadSpec
 from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import Actor, Key, Stage
-from unmoor.sim.actors.owners import scaled
 
 ADMITTED_FOR = timedelta(minutes=2)
 """How long an admitted eviction is believed to be under way (disruption controller)."""

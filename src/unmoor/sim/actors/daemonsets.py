@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from unmoor.engine import judge
 from unmoor.engine.selection import content_of
 from unmoor.model.base import JSON
+from unmoor.model.disruption_budget import scaled
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS, REVISIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -25,7 +26,7 @@ from unmoor.model.taint import NO_EXECUTE
 from unmoor.model.workload import DAEMON_TOLERATIONS, DaemonSet
 from unmoor.runtime.reconciler import either
 from unmoor.sim.actors.actor import Key, Stage
-from unmoor.sim.actors.owners import OwnerActor, pod_body, scaled, with_labels
+from unmoor.sim.actors.owners import OwnerActor, pod_body, with_labels
 from unmoor.sim.actors.revisions import MARK, Marks, Revisions
 
 

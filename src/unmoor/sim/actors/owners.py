@@ -131,14 +131,6 @@ def digest(template: JSON) -> str:
     return hashlib.sha256(text).hexdigest()[:HASH_CHARS]
 
 
-def scaled(value: int | str, whole: int) -> int:
-    """A number, or a percentage of a whole, rounded up."""
-    if isinstance(value, int):
-        return value
-    percent = int(value.rstrip("%")) if value.rstrip("%").isdigit() else 0
-    return -(-percent * whole // 100)
-
-
 def numbered(pods: Iterable[Pod]) -> int:
     """The number after the highest that ends one of these pods' names."""
     tails = (pod.name.rpartition("-")[2] for pod in pods)

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from unmoor.model.base import JSON
-from unmoor.sim.actors.owners import scaled
+from unmoor.model.disruption_budget import scaled
 
 USUAL = "25%"
 """Both bounds, where nothing is said."""
