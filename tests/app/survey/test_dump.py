@@ -124,6 +124,22 @@ def test_a_v1_cluster_under_pseudonyms() -> None:
     assert (going(survey), going(survey, 3600).split()[0]) == ("", "consolidation/replace")
 
 
+@pytest.mark.parametrize("key", ["karpenter.kwok.sh/instance-cpu", "acme.io/cores"])
+def test_labels_that_select_instance_types_stay(tmp_path: Path, key: str) -> None:
+    offering = {"zone": "eu-west-1a", "capacityType": "on-demand", "price": 1}
+    labels = {key: "8"} if key.startswith("acme") else {}
+    kind = {"name": SHAPE[names.INSTANCE_TYPE], "resources": {"cpu": "8"}, "labels": labels}
+    (prices := tmp_path / "types.json").write_text(json.dumps([kind | {"offerings": [offering]}]))
+    text = dumped(listed(node("a", SHAPE | {key: "8"})), "--anonymise", f"--prices={prices}")
+    assert read(text).store.sorted(kinds.NODES)[0].metadata.labels[key] == "8"
+
+
+def test_the_verification_notices_other_instance_types() -> None:
+    one, other = (surveyed(node("a", SHAPE | {"karpenter.kwok.sh/instance-cpu": n})) for n in "48")
+    with pytest.raises(Failure, match="instance types differs"):
+        verification.compare(one, other, str)
+
+
 def test_the_verification_notices_another_plan() -> None:
     one, other = (surveyed(node("a"), node("b"), pod("p", on)) for on in "ab")
     with pytest.raises(Failure, match="command 1 of the plan differs"):

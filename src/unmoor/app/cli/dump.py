@@ -65,7 +65,9 @@ def dump(
     prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest)
     with reading(source, keeps_raw=True) as found:
         survey = assembly.assemble(found, prices, source.cluster_name)
-        anonymiser = dumping.anonymiser_for(found, source.cluster_name) if anonymise else None
+        anonymiser = None
+        if anonymise:
+            anonymiser = dumping.anonymiser_for(found, source.cluster_name, survey.types)
         text = dumping.text_of(found, anonymiser)
     verified = None
     if anonymiser is not None and verify_steps != 0:

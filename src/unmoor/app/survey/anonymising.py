@@ -15,9 +15,11 @@ from typing import Any
 
 from unmoor.app.survey import adoption, node_groups, shutdown_texts
 from unmoor.app.survey.inventory import READ, Inventory
+from unmoor.app.survey.offerings import OF_INSTANCE_TYPE
 from unmoor.app.survey.pseudonyms import Pseudonyms
 from unmoor.model import duration, names, requirement
 from unmoor.model.base import JSON
+from unmoor.model.instance import InstanceType
 from unmoor.model.moment import rfc3339
 from unmoor.model.node_template import ID_FILTERS
 from unmoor.model.validation import ONE_INTEGER
@@ -55,7 +57,6 @@ _DESCRIPTIVE_LABELS = {
     names.OBSERVED,
 }
 """Key and value stay."""
-_OF_INSTANCE_TYPE = re.compile(r"karpenter\.(k8s\.[a-z]+|azure\.com)/instance-[-a-z]+")
 _KNOWN_KEYS = {
     *_DESCRIPTIVE_LABELS,
     *node_groups.GROUP_LABELS,
@@ -97,8 +98,14 @@ _TAG_MAPS = ("tags", "subnetSelector", "securityGroupSelector", "amiSelector")
 class Anonymiser:
     """Gives the objects of one inventory consistent pseudonyms."""
 
-    def __init__(self, found: Inventory, bodies: Iterable[JSON]) -> None:
-        """``bodies``: everything that :meth:`body` will be asked for."""
+    def __init__(
+        self, found: Inventory, bodies: Iterable[JSON], types: Iterable[InstanceType] = ()
+    ) -> None:
+        """``bodies``: everything that :meth:`body` will be asked for.
+
+        ``types``: what is on sale. Their labels stay, or requirements would no longer select them.
+        """
+        self._of_types = {key for one in types for key in one.labels}
         self._pseudonyms = Pseudonyms()
         self._compared: set[str] = set()
         self._numbered = {
@@ -192,8 +199,11 @@ class Anonymiser:
             made["values"] = [self._label(key, str(one)) for one in said["values"]]
         return made
 
+    def _is_of_type(self, key: str) -> bool:
+        return key in self._of_types or bool(OF_INSTANCE_TYPE.fullmatch(key))
+
     def _key(self, key: str) -> str:
-        if key in _KNOWN_KEYS or _SYSTEM_KEY.fullmatch(key) or _OF_INSTANCE_TYPE.fullmatch(key):
+        if key in _KNOWN_KEYS or _SYSTEM_KEY.fullmatch(key) or self._is_of_type(key):
             return key
         domain, _, rest = key.partition("/")
         # Taints of this domain count as transient.
@@ -205,7 +215,7 @@ class Anonymiser:
             or (key == TAINT.key and value == TAINT.value)
             or node_groups.SERVERLESS_LABELS.get(key) == value
             or (key in self._compared and requirement.integer(value) is not None)
-            or _OF_INSTANCE_TYPE.fullmatch(key)
+            or self._is_of_type(key)
         )
         return value if is_kept else self.name(value)
 

@@ -7,7 +7,7 @@ Must not: write a file.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import Any
 
@@ -23,6 +23,7 @@ from unmoor.app.survey.result import LeftOut
 from unmoor.app.survey.slimming import slim
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref, without_nulls
+from unmoor.model.instance import InstanceType
 from unmoor.model.static_hash import hash_of, template_hash_of
 from unmoor.runtime.ports import Broken
 
@@ -33,11 +34,13 @@ _HASHED: dict[str, Callable[[Any], str]] = {
 }
 
 
-def anonymiser_for(found: Inventory, cluster_name: str = "") -> Anonymiser:
-    """Collect every name of an inventory that keeps raw JSON."""
+def anonymiser_for(
+    found: Inventory, cluster_name: str = "", types: Iterable[InstanceType] = ()
+) -> Anonymiser:
+    """Collect every name of an inventory that keeps raw JSON. ``types``: what is on sale."""
     broken = (text for one in found.broken for text in (*one.ref.key, one.node))
     in_header = {"names": [cluster_name, *found.settings_key, *broken]}
-    return Anonymiser(found, chain([in_header], _bodies(found, "collecting names")))
+    return Anonymiser(found, chain([in_header], _bodies(found, "collecting names")), types)
 
 
 def text_of(found: Inventory, anonymiser: Anonymiser | None = None) -> bytes:

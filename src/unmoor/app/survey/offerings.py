@@ -8,6 +8,7 @@ Must not: invent a price.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
@@ -25,6 +26,8 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.wording import counted, named
 
 UNKNOWN = "unknown"
+OF_INSTANCE_TYPE = re.compile(r"karpenter\.(k8s\.[a-z]+|azure\.com|kwok\.sh)/instance-[-a-z]+")
+"""The labels by which Karpenter's providers describe a type."""
 _OF_FAMILY = ("/instance-hypervisor", "/instance-cpu-manufacturer", "-in-transit-supported")
 """Labels that the catalogue lacks and that all virtual sizes of a family share."""
 
@@ -164,7 +167,7 @@ def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[
         name: {
             key: value
             for key, value in max((node.metadata.labels for node in those), key=len).items()
-            if key.startswith("karpenter.") and "/instance-" in key
+            if OF_INSTANCE_TYPE.fullmatch(key)
         }
         for name, those in _by_type(nodes).items()
     }

@@ -60,6 +60,8 @@ def compare(
     """
     if _census(original) != _census(copy):
         raise _differs("the number of objects")
+    if original.types != copy.types:
+        raise _differs("what is known of the instance types")
     count = 0
     for what, edit in _PLANS.items():
         pairs = zip_longest(
