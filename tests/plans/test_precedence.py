@@ -52,8 +52,32 @@ def test_a_tie_is_assumed_to_go_wrong(tmp_path: Path, only: str) -> None:
     assert first_of(tmp_path, *nodes, pod("api-0", "old", "1500m"), moved) == [("web", 0)]
 
 
-def test_the_plan_names_the_order_and_the_controller_keeps_it(tmp_path: Path) -> None:
-    trial = Trial(surveyed(tmp_path, *tight()), is_bound=False)
+def with_deadline(length: str) -> list[JSON]:
+    old, *others = tight()
+    old["metadata"]["annotations"] = {names.DRAIN_DEADLINE: length} if length else {}
+    return [old, *others]
+
+
+def test_a_near_deadline_leaves_no_time_for_an_order_so_the_node_stays(tmp_path: Path) -> None:
+    assert first_of(tmp_path, *with_deadline("5m")) == []
+    survey = surveyed(tmp_path, *with_deadline("5m"))
+    found = consolidation.propose(Look(survey.store, survey.moment))
+    assert found.command is None
+    assert any("web-0 would stay Pending" in one.message for one in found.verdicts)
+
+
+def test_a_look_that_has_rehearsed_enough_goes_by_the_packing(tmp_path: Path) -> None:
+    survey = surveyed(tmp_path, *with_deadline("5m"))
+    look = Look(survey.store, survey.moment)
+    look.rehearsals_left = 0
+    assert consolidation.propose(look).command is not None
+
+
+@pytest.mark.parametrize("deadline", ["", "24h"])
+def test_the_plan_names_the_order_and_the_controller_keeps_it(
+    tmp_path: Path, deadline: str
+) -> None:
+    trial = Trial(surveyed(tmp_path, *with_deadline(deadline)), is_bound=False)
     assert trial.compare().is_equal
     [planned_command], [command] = trial.plan, trial.commands.values()
     assert [one.name for one in command.status.evict_first] == ["web"]

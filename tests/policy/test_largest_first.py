@@ -15,7 +15,7 @@ from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.model.workload import ReplicaSet
+from unmoor.model.workload import ReplicaSet, StatefulSet
 from unmoor.policy import largest_first
 from unmoor.policy.binding import size_of
 from unmoor.policy.drain import Plan
@@ -157,7 +157,7 @@ def refused_at(born_s: float) -> Pod:
         pytest.param([CHOOSY], {"after_s": NEVER_S - 1}, True, id="for long"),
         pytest.param([CHOOSY], {"after_s": NEVER_S}, False, id="for too long"),
         pytest.param([leaving(CHOOSY)], {}, True, id="terminating"),
-        pytest.param([], {}, True, id="gone, and its successor not made yet"),
+        pytest.param([], {}, False, id="gone without a successor, as a Job's that completed"),
         pytest.param([refused_at(0)], {}, True, id="successor refused for a moment"),
         pytest.param([refused_at(0)], {"after_s": 20}, False, id="successor fits nowhere"),
         pytest.param([CHOOSY, refused_at(0)], {"after_s": 20}, False, id="and uses the budget up"),
@@ -176,10 +176,22 @@ def test_precedence_comes_before_size() -> None:
     assert whose_turn(OWNER, BIG, SMALL, of=small_first("consolidation")) == ["small-1"]
 
 
-def test_nobody_waits_for_the_successor_of_an_owner_that_is_gone() -> None:
-    assert whose_turn(OTHER, of=small_first()) == ["big-1"]
+@pytest.mark.parametrize(("replicas", "turn"), [(1, []), (0, ["big-1"])])
+def test_the_successor_of_a_stateful_pod_is_awaited_if_it_is_wanted(
+    replicas: int, turn: list[str]
+) -> None:
+    of = small_first()
+    first, moved = (
+        tuple(builders.changed(one, kind="StatefulSet") for one in some)
+        for some in (of.status.evict_first, of.spec.moved)
+    )
+    of = builders.changed(of, status__evict_first=first, spec__moved=moved)
+    owner = builders.changed(StatefulSet(metadata=OWNER.metadata), spec__replicas=replicas)
+    assert whose_turn(owner, OTHER, of=of) == turn
 
 
-def test_a_critical_pod_does_not_wait_for_precedence() -> None:
-    critical = pod("big-1", "b", spec={"priorityClassName": "system-cluster-critical"})
-    assert whose_turn(OWNER, CHOOSY, critical, of=small_first()) == ["big-1"]
+@pytest.mark.parametrize("of", [small_first(), command()], ids=["precedence", "size"])
+def test_r19_a_critical_pod_waits_for_the_workloads_of_other_nodes(of: Disruption) -> None:
+    critical = pod("big-1", "b", cpu="4", spec={"priorityClassName": "system-cluster-critical"})
+    assert whose_turn(OWNER, CHOOSY, critical, of=of) == []
+    assert whose_turn(OWNER, pod("small-2", "c"), critical, of=of) == ["big-1"]

@@ -55,7 +55,10 @@ class Sharing:
                     if part == _EMPTY:
                         force_setattr(section, name, _EMPTY)
                     continue
-                key = part if is_text else _content(part)
+                try:
+                    key = part if is_text else _content(part)
+                except OverflowError:  # an integer beyond 64 bits, which only a file can hold
+                    continue
                 found = known.get(key)
                 if found is not None:
                     force_setattr(section, name, found)

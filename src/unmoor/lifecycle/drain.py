@@ -248,7 +248,7 @@ def _evicting(
 ) -> Progress:
     memory, plan = known.memory, phase.plan
     left_s = order.deadline.left_s(moment.wall)
-    if left_s is None:
+    if not policy.is_hurried(view, view.pods_on(node.name), left_s):
         plan = largest_first.in_turn(view, node, plan, moment)
     asking: Step[Memory] | None = None
     if memory.over_at is None and left_s is not None and left_s <= 0:

@@ -152,6 +152,17 @@ def plan(
     return Plan(waiting, tuple(turn), _late(waiting, deadline, left_s), (), stuck)
 
 
+def is_hurried(view: View, on_node: Iterable[Pod], left_s: float | None) -> bool:
+    """True when a deadline is too near for these pods to wait for others of their command.
+
+    They wait for ``cadence.movedPodsLimit`` at most, and as much again must be left for budgets.
+    """
+    if left_s is None:
+        return False
+    grace_s = max((pod.grace_s for pod in on_node), default=0)
+    return left_s <= grace_s + 2 * view.settings.cadence.moved_pods_limit_s
+
+
 def _is_urgent(pod: Pod, left_s: float | None) -> bool:
     """E10: what asks for more than is left goes at once, to get all of what is left."""
     return left_s is not None and pod.grace_s >= left_s

@@ -11,7 +11,7 @@ for even while a budget holds them, but not once one of them fits nowhere.
 
 What is simulated before a set of nodes is chosen has the same order (``engine.bulk.spreading``).
 
-Must not: ask anybody (``lifecycle.eviction``), or hold a pod that has a deadline.
+Must not: ask anybody (``lifecycle.eviction``), or be asked when a deadline is near.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import msgspec
 
 from unmoor.engine.requests import Requests
 from unmoor.model.disruption import Disruption, DisruptionPhase, Precedence
+from unmoor.model.kinds import STATEFUL_SETS
 from unmoor.model.moment import FIRST, Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Asked
@@ -44,13 +45,16 @@ def in_turn(view: View, node: Node, plan: Plan, moment: Moment) -> Plan:
         return plan
     ahead, turn_of = _ahead(view, command, moment), turns_of(command.status.evict_first)
     now = inf if ahead is None else ahead.turn
+    awaited = (pod for pod in _awaited(view, command) if turn_of(pod) <= now)
     due = [pod for pod in plan.turn if turn_of(pod) <= now]
-    held = any(turn_of(pod) > now and not tier_of(pod) for pod in plan.turn)
-    if due and _is_by_size(command):
-        due = _largest(due, (pod for pod in _awaited(view, command) if turn_of(pod) <= now))
-    uids = {pod.uid for pod in due}
-    turn = tuple(pod for pod in plan.turn if pod.uid in uids or tier_of(pod))
-    return msgspec.structs.replace(plan, turn=turn, behind=ahead if held else None)
+    behind = ahead if len(due) < len(plan.turn) else None
+    if any(map(tier_of, plan.turn)):
+        # R19 over all nodes: this one has only critical pods left, and others have workloads.
+        is_free = ahead is None and not any(pod.node_name != node.name for pod in awaited)
+        due = [pod for pod in plan.turn if is_free or not tier_of(pod)]
+    elif due and _is_by_size(command):
+        due = _largest(due, awaited)
+    return msgspec.structs.replace(plan, turn=tuple(due), behind=behind)
 
 
 def _largest(due: list[Pod], awaited: Iterable[Pod]) -> list[Pod]:
@@ -107,9 +111,17 @@ def _is_moving(view: View, command: Disruption, owner: Precedence, moment: Momen
     refused = (pod.metadata.creation_timestamp for pod in coming if pod.is_unschedulable)
     if not all(moment.is_recent(born, retry_s) for born in refused):
         return False
+    is_there = any(pod.node_name in going for pod in pods)
+    return bool(coming) or is_there or _lacks_successor(view, command, owner)
+
+
+def _lacks_successor(view: View, command: Disruption, owner: Precedence) -> bool:
+    """A StatefulSet makes it once the old pod is gone; others while that terminates, or never."""
+    going, pods = {one.name for one in command.nodes}, view.pods_of(owner.uid)
+    is_leaving = any(pod.is_deleting and pod.node_name in going for pod in pods)
     wanted = (settling.wanted_by(view, one) for one in command.moved if one.uid == owner.uid)
-    is_short = len(pods) < max(wanted, default=0)
-    return bool(coming) or is_short or any(pod.node_name in going for pod in pods)
+    is_short = sum(not pod.is_deleting for pod in pods) < max(wanted, default=0)
+    return is_short and (is_leaving or owner.kind == STATEFUL_SETS.kind)
 
 
 def _awaited(view: View, command: Disruption) -> Iterator[Pod]:

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 EXPLAINED_PLACES_MAX = 2_000
 """So many nodes are gone through in one look to say why pods have no place, each time all of them:
 about half a millisecond for each."""
+REHEARSED_MAX = 100_000
+"""So many pairs of a pod and a node are scored in one look to rehearse drains: about a second."""
 
 
 class Look:
@@ -54,6 +56,8 @@ class Look:
         self.is_simulated = False
         """True once a method has asked for the simulation."""
         self._explained = 0
+        self.rehearsals_left = REHEARSED_MAX
+        """What ``stranding`` may still spend; then commands go by the packing alone."""
         self.totals: Mapping[str, tuple[float, float]] | None = None
         """Price and disruption of all nodes by provisioner, once they were added up (3.11)."""
         self.moved: tuple[Moved, ...] | None = None

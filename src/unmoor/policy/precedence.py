@@ -10,6 +10,7 @@ Must not: know any method, or decide whether a command runs (``stranding``).
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Mapping, Sequence
+from enum import Enum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -20,6 +21,7 @@ from unmoor.engine.scene import Place
 from unmoor.engine.scheduler.floor import Floor, Usage
 from unmoor.engine.sites import Standing
 from unmoor.model import kinds, taint
+from unmoor.model.base import with_meta
 from unmoor.model.disruption import Precedence
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
@@ -35,6 +37,16 @@ SCORES_MAX = 300_000
 """Orders times pods times nodes: about a second and a half."""
 ATTEMPTS = 4
 """So many orders are rehearsed at most, the usual one included."""
+
+
+class Search(Enum):
+    """When other orders than the usual one are tried."""
+
+    NEVER = auto()
+    """The drain belongs to no command, as after ``kubectl delete node``."""
+    IF_STRANDED = auto()
+    IF_AT_RISK = auto()
+    """Also when a pod is stranded only by bad luck."""
 
 
 class Coming(NamedTuple):
@@ -62,6 +74,9 @@ class Rehearsal:
         """``tainted``: the nodes that bear the steering taint meanwhile."""
         assert look.simulation is not None, "without a simulation nothing is rehearsed"
         self.view, self.going = look.view, going
+        self.is_hurried = any(_is_hurried(look, name) for name in going)
+        """A drain deadline leaves no time for pods to wait for each other."""
+        self.plays = 0
         self._usage, self._variants = usage, coming.variants
         nodes = (one for one in look.simulation.scene.places if one.is_node)
         # Ties go to the first, and must not depend on how replacements are named.
@@ -73,6 +88,7 @@ class Rehearsal:
 
     def play(self, waves: list[list[Pod]], *, is_reversed: bool = False) -> Played:
         """Bind the pods in this order. ``is_reversed``: the last of equal nodes wins a tie."""
+        self.plays += 1
         view, step = self.view, -1 if is_reversed else 1
         empty = {
             name: [Standing(one, view) for one in some] for name, some in self._variants.items()
@@ -109,13 +125,15 @@ def of_command(look: Look, going: Sequence[str], *, is_by_size: bool) -> tuple[P
 
 
 def best_order(
-    rehearsal: Rehearsal, moved: Collection[Pod], *, is_by_size: bool, is_fixed: bool = False
+    rehearsal: Rehearsal,
+    moved: Collection[Pod],
+    *,
+    is_by_size: bool,
+    search: Search = Search.IF_AT_RISK,
 ) -> Order:
-    """Return the order that strands the fewest pods; of equals, the one that was tried first.
-
-    ``is_fixed``: only the usual order is possible, as in a drain that no command has begun.
-    """
-    view = rehearsal.view
+    """Return the order that strands the fewest pods; of equals, the one that was tried first."""
+    view, is_by_size = rehearsal.view, is_by_size and not rehearsal.is_hurried
+    is_fixed = search is Search.NEVER or rehearsal.is_hurried
     attempts = 1 if is_fixed else attempts_for(view, len(moved))
     keys = [pod.key for pod in moved]
     # Chance decides between equal nodes, and between pods that are evicted together.
@@ -125,6 +143,8 @@ def best_order(
     while len(tried) < attempts:
         waves = waves_of(view, rehearsal.going, keys, is_by_size=is_by_size, first=first)
         played = rehearsal.play(waves)
+        if search is Search.IF_STRANDED and not played.left:
+            return Order(first, played, ())
         left = {pod.key: pod for pod in played.left}
         if is_small:
             other = [reversed_wave(one, is_by_size=is_by_size) for one in waves]
@@ -159,6 +179,15 @@ def _promoted(first: tuple[Precedence, ...], stranded: Sequence[Pod]) -> tuple[P
     turns = sorted({one.turn for one in others})
     later = (replace(one, turn=turns.index(one.turn) + 1) for one in others)
     return (*(ahead[uid] for uid in sorted(ahead)), *later)
+
+
+def _is_hurried(look: Look, name: str) -> bool:
+    view, node = look.view, look.view.node(name)
+    if node is None:
+        return False
+    deleted = with_meta(node, deletion_timestamp=look.moment.wall)
+    left_s = drain.deadline_of(deleted, view.settings.drain_deadline_s).length_s
+    return drain.is_hurried(view, view.pods_on(name), left_s)
 
 
 def _during_drain(place: Place, going: Container[str], tainted: Container[str]) -> Place:

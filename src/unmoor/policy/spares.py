@@ -12,7 +12,12 @@ from collections.abc import Container, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import Plan, name_of
+from unmoor.engine.plan import NewMachine, Plan, name_of
+from unmoor.engine.sites import OF_OFFERINGS, offerings_of
+from unmoor.model import resources
+from unmoor.model.base import Key
+from unmoor.model.kinds import PODS
+from unmoor.model.requirement import Requirements
 from unmoor.policy import on_order, stranding
 from unmoor.policy.look import Look
 from unmoor.policy.precedence import Played
@@ -29,7 +34,7 @@ def added(look: Look, going: Sequence[str], outcome: Outcome, tainted: Container
     that will bear the steering taint.
     """
     plan = outcome.plan
-    played = stranding.rehearsed(look, going, plan, tainted, is_by_size=False)
+    played = stranding.rehearsed(look, going, plan, tainted, is_of_each_type=True)
     for _ in range(ROUNDS):
         if (
             played is None
@@ -37,9 +42,9 @@ def added(look: Look, going: Sequence[str], outcome: Outcome, tainted: Container
             or (more := _widened(look, going, plan, played)) is None
         ):
             break
-        plan, played = more, stranding.rehearsed(look, going, more, tainted, is_by_size=False)
+        plan, played = more, stranding.rehearsed(look, going, more, tainted, is_of_each_type=True)
         if played is not None and not played.left:
-            return Outcome(_placed(plan, played))
+            return Outcome(_placed(look, plan, played))
     return outcome
 
 
@@ -60,13 +65,34 @@ def _widened(look: Look, going: Sequence[str], plan: Plan, played: Played) -> Pl
     return replace(plan, machines=machines)
 
 
-def _placed(plan: Plan, played: Played) -> Plan:
+def _placed(look: Look, plan: Plan, played: Played) -> Plan:
     """With the pods where they were bound, and without a machine that got none."""
-    names = {stranding.expected_name(one): one.name for one in plan.machines}
-    placements = {pod: names.get(to, to) for pod, to in played.binding.placements.items()}
+    planned = {stranding.expected_name(one): one.name for one in plan.machines}
+    placements = {pod: planned.get(to, to) for pod, to in played.binding.placements.items()}
     machines = (
-        replace(one, pods=pods)
+        _for_pods(look, one, pods)
         for one in plan.machines
         if (pods := tuple(pod for pod, to in placements.items() if to == one.name))
     )
     return Plan(placements=placements, machines=tuple(machines), given_up=played.binding.given_up)
+
+
+def _for_pods(look: Look, machine: NewMachine, pods: tuple[Key, ...]) -> NewMachine:
+    """The rehearsal holds only for the zone and the capacity type that it assumed."""
+    simulation = look.simulation
+    assert simulation is not None, "it was rehearsed"
+    labels = stranding.expected(simulation, machine).labels
+    pinned = Requirements.from_labels({key: labels[key] for key in OF_OFFERINGS})
+    wanted = machine.requirements.intersection(pinned)
+    old, new = (
+        resources.total(simulation.needs_of(look.view.all(PODS)[key]) for key in keys)
+        for keys in (machine.pods, pods)
+    )
+    types = (one for one in machine.instance_types if offerings_of(simulation.types[one], wanted))
+    return replace(
+        machine,
+        pods=pods,
+        requirements=wanted,
+        instance_types=tuple(types),
+        requests=resources.add(resources.subtract(machine.requests, old), new),
+    )

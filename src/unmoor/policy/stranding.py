@@ -4,8 +4,8 @@ The simulation proves that some placement exists. kube-scheduler binds one pod a
 put a peer where the pod that needs it by required affinity cannot follow, or fill the room beside
 it. So such a removal is played once more by the default scores, without steering taints, up to
 ``NODES_MAX`` nodes. A PodDisruptionBudget may keep the peer on its cordoned node. And a pod that is
-Pending only because of a moved pod may take its place first. What is only done for the price, of
-several nodes or with a replacement, is rehearsed whatever its pods require (``precedence``).
+Pending only because of a moved pod may take its place first. What is only done for the price is
+rehearsed whatever its pods require (``precedence``).
 
 Must not: know any method.
 """
@@ -31,11 +31,13 @@ from unmoor.model.snapshot import View
 from unmoor.policy import drain, provisionable
 from unmoor.policy.binding import NODES_MAX, Binding, waves_of
 from unmoor.policy.look import Look
-from unmoor.policy.precedence import Coming, Played, Rehearsal, best_order
+from unmoor.policy.precedence import Coming, Played, Rehearsal, Search, best_order
 from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.simulation import Simulation
 from unmoor.policy.verdict import Reason
 
+SETUP_PODS = 10
+"""To set a rehearsal up takes as long as to bind so many pods."""
 _EVICTED = "evicted pods"
 """The name of a place that no node can have."""
 
@@ -58,35 +60,53 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
         why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
         if is_small and not why:
             why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
-    # 001:80: a single node whose pods fit elsewhere is deleted, unless they only seem to.
-    is_plain = len(going) == 1 and not (removal.is_replacement or _has_phantoms(simulation))
-    if not why and is_for_price and not is_plain:
-        why = _crowded_out(rehearsed(look, going, removal.plan, (), is_by_size=True))
+    if not why and is_for_price:
+        why = _crowded_out(rehearsed(look, going, removal.plan, is_by_size=True))
     return Refused(Reason.NO_PLACE, why) if why else None
 
 
 def rehearsed(
-    look: Look, going: Sequence[str], plan: Plan, tainted: Container[str], *, is_by_size: bool
+    look: Look,
+    going: Sequence[str],
+    plan: Plan,
+    tainted: Container[str] = (),
+    *,
+    is_by_size: bool = False,
+    is_of_each_type: bool = False,
 ) -> Played | None:
-    """Play a command's drain in the best order that is found; None above ``NODES_MAX`` nodes."""
+    """Play a command's drain in the best order that is found.
+
+    None above ``NODES_MAX`` nodes, when the look has rehearsed enough, and where it takes other
+    nodes for gone. ``is_of_each_type``: a replacement gets a pod only if all of its types take it.
+    """
     view, simulation = look.view, look.simulation
-    moved = [view.all(kinds.PODS)[key] for key in plan.placements]
-    if simulation is None or not moved or len(view.all(kinds.NODES)) > NODES_MAX:
+    moved, nodes = (
+        [view.all(kinds.PODS)[key] for key in plan.placements],
+        len(view.all(kinds.NODES)),
+    )
+    cost = nodes * (len(moved) + SETUP_PODS)
+    if (
+        simulation is None
+        or not moved
+        or look.gone
+        or nodes > NODES_MAX
+        or cost > look.rehearsals_left
+    ):
         return None
-    coming = Coming(variants={expected_name(m): _variants(simulation, m) for m in plan.machines})
-    rehearsal = Rehearsal(look, going, tainted, Usage(), coming)
-    usual = rehearsal.play(waves_of(view, going, plan.placements, is_by_size=is_by_size))
-    return best_order(rehearsal, moved, is_by_size=is_by_size).played if usual.left else usual
+    variants = {
+        expected_name(one): _variants(
+            simulation, one, one.instance_types if is_of_each_type else ()
+        )
+        for one in plan.machines
+    }
+    rehearsal = Rehearsal(look, going, tainted, Usage(), Coming(variants=variants))
+    order = best_order(rehearsal, moved, is_by_size=is_by_size, search=Search.IF_STRANDED)
+    look.rehearsals_left -= cost * rehearsal.plays
+    return order.played
 
 
-def _has_phantoms(simulation: Simulation) -> bool:
-    """The simulation counts pending pods on a node that is not up; the scheduler does not yet."""
-    starting = (one for one in simulation.scene.places if not one.is_up)
-    return any(not pod.node_name for one in starting for pod in one.pods)
-
-
-def _variants(simulation: Simulation, new: NewMachine) -> list[Place]:
-    each = (replace(new, instance_types=(name,)) for name in new.instance_types)
+def _variants(simulation: Simulation, new: NewMachine, types: Iterable[str]) -> list[Place]:
+    each = (replace(new, instance_types=(name,)) for name in types)
     return [expected(simulation, one) for one in (new, *each)]
 
 

@@ -198,3 +198,13 @@ def test_openshifts_namesakes_are_not_ours() -> None:
 def test_a_placeholder_time_does_not_date_the_dump() -> None:
     odd = obj("Namespace", "x", {"creationTimestamp": "9999-12-31T23:59:59Z"})
     assert surveyed(odd, *ITEMS).moment == surveyed(*ITEMS).moment
+
+
+def test_an_integer_beyond_64_bits_is_read() -> None:
+    odd = pod("p", "a", tolerations=[{"operator": "Exists", "tolerationSeconds": 2**64}])
+    assert surveyed(node("a"), odd).store.pods_on("a")
+
+
+def test_a_running_pod_without_a_node_makes_no_saving_safe() -> None:
+    [lost] = surveyed(node("a"), pod("p", "a") | {"spec": {}}).left_out
+    assert (lost.is_safe, lost.problem) == (False, "it is Running, but has no spec.nodeName")

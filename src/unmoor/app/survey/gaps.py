@@ -100,6 +100,8 @@ def report_inconsistencies(found: Inventory) -> None:
     for pod in found.objects["Pod"].values():
         if nodes and pod.node_name and ("", pod.node_name) not in nodes and not pod.is_terminal:
             found.report(pod, f"its node {pod.node_name} is not in the input")
+        if pod.status.phase == "Running" and not pod.node_name:
+            found.report(pod, "it is Running, but has no spec.nodeName", is_safe=False)
         for containers in (pod.spec.containers, pod.spec.init_containers):
             if id(containers) not in problems:
                 each = (_quantity_problem(one.resources.requests) for one in containers)

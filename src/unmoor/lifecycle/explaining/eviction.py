@@ -58,9 +58,8 @@ def _waits(look: Look, node: Node) -> Iterator[Gate]:
         joined("/".join(pod.key) for pod in plan.waiting) or "none",
         until=deadline.at if plan.waiting else None,
     )
-    if deadline.at is None and (
-        ahead := largest_first.in_turn(view, node, plan, look.moment).behind
-    ):
+    is_hurried = drain.is_hurried(view, view.pods_on(node.name), deadline.left_s(look.moment.wall))
+    if not is_hurried and (ahead := largest_first.in_turn(view, node, plan, look.moment).behind):
         yield Gate("order", Result.REFUSE, drain_report.about_precedence(ahead))
     for pod in plan.waiting:
         if pod.is_deleting:

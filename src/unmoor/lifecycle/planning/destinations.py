@@ -68,7 +68,8 @@ class Destinations:
         rows = methods.rows({command.method})
         is_by_size = any(row.is_for_price for row in rows)
         moved = [look.view.all(kinds.PODS)[key] for key in command.plan.placements]
-        order = precedence.best_order(rehearsal, moved, is_by_size=is_by_size, is_fixed=not rows)
+        search = precedence.Search.IF_AT_RISK if rows else precedence.Search.NEVER
+        order = precedence.best_order(rehearsal, moved, is_by_size=is_by_size, search=search)
         self.stranded, self.first = frozenset(pod.key for pod in order.stranded), order.first
         if (binding := _complete(rehearsal, order.played)) is None:
             return command
