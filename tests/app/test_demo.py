@@ -49,7 +49,7 @@ def test_the_shipped_story_holds_and_tells_what_it_cost() -> None:
     assert 0 < ending["usd_per_h_after"] < ending["usd_per_h_before"]
     assert ending["spent_usd"] > 0
     saved = ending["saved"]
-    assert (saved["commands"], saved["moved_pods"]) == (3, 1)
+    assert (saved["commands"], saved["moved_pods"]) == (2, 1)
     done = {one.pop("method"): one for one in ending["done"]}
     assert done["drift"] == {"commands": 5, "nodes": 5, "moved_pods": 12}
     assert done["emptiness"] == {"commands": 1, "nodes": 1, "moved_pods": 0}
@@ -84,7 +84,7 @@ def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
         "is Succeeded",
         "The bill falls",
         "kubectl scale deployment/shop/gallery --replicas=3",
-        "is Pending: empty, saves 0.306 USD/h",
+        "is Pending: empty, saves 0.459 USD/h",
         "is Succeeded",
         "the machines cost",
         "1 pod fits elsewhere with one cheaper machine, saves 0.0765 USD/h; first comes c6a.large",
@@ -97,7 +97,7 @@ def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
         "a newer image is published: ami-al2-2; unmoor looks for one every 5 minutes",
         *5 * ("has drifted, AMIDrift: image ami-al2 -> ami-al2-2",),
         *5 * ("AMIDrift: image ami-al2 -> ami-al2-2", "is Launching", "is ready", "is Succeeded"),
-        "consolidation: 3 commands save 0.5355 USD/h and moved 1 pod",
+        "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",
         "drift: 5 commands took 5 nodes out of service and moved 12 pods",
         "held    every machine has the newer image",
         *("A node reboots", "is shutting down", "db-0 has stopped in phase 1", "in phase 2"),

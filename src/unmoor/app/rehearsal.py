@@ -294,6 +294,9 @@ class Rehearsal:
         shrinking = evening.wanted(self._objects)
         if not shrinking:
             return []
+        # Just after a look, so that the next one finds the surplus pods gone.
+        poll_s, clock = self._store.settings.cadence.deprovisioning_poll_s, self._world.clock
+        await clock.sleep(clock.now().tick_s(poll_s) + 1)
         self._chapter("The bill falls")
         narrator, before = self._narrator, evening.saved(self._store)
         costly = narrator.bill.fleet()
