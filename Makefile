@@ -56,8 +56,12 @@ swarm-wide: $(STAMP) ## Rehearse 500 seeds (WIDE=1-500) and 60 shutdown worlds; 
 
 # Without compiled files three processes compile all tests, and each command that they run the package.
 .PHONY: test
-test: $(STAMP) ## Run the tests (all but e2e and bench) on WORKERS=2 processes
+test: $(STAMP) ## Run the tests (all but slow, e2e and bench) on WORKERS=2 processes
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(WORKERS) --dist worksteal
+
+.PHONY: test-slow
+test-slow: $(STAMP) ## Run the slow tests: exhaustive searches, planted bugs, processes in real time
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(WORKERS) --dist worksteal -m "slow and not e2e"
 
 .PHONY: thorough
 thorough: $(STAMP) ## Thousands of new scenes for the engine (SEED=... repeats), more requests for the HTTP face
@@ -72,7 +76,7 @@ fmt: $(STAMP) ## Format the code and mend what ruff can mend
 	@$(BIN)/ruff check --fix
 
 .PHONY: check
-check: format-check lint types imports docs-check test swarm-twice ## Run every gate; what must pass before a commit
+check: format-check lint types imports docs-check test test-slow swarm-twice ## Run every gate; what must pass before a commit
 
 .PHONY: format-check
 format-check: $(STAMP)

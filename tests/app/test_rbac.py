@@ -55,6 +55,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
         yield built
 
 
+@pytest.mark.slow
 async def test_a_life_of_a_node_is_within_the_rules(cluster: Cluster) -> None:
     await cluster.machine("m1", cluster_name="shop")
     await cluster.deployment("web", 1, available=1)

@@ -286,6 +286,7 @@ async def test_without_a_cloud_and_a_name_it_says_that_nothing_is_ours(cluster: 
     assert "no cloud provider, so no machine is ours" in said
 
 
+@pytest.mark.slow
 async def test_a_name_that_no_machine_bears_is_doubted_once(cluster: Cluster) -> None:
     await cluster.machine("m1", cluster_name="shop")
     async with running(cluster, "--cluster-name=shpo") as unmoor:

@@ -195,6 +195,7 @@ async def _scraped(port: int) -> str:
 
 
 @pytest.mark.parametrize("user", USERS)
+@pytest.mark.slow
 async def test_no_command_says_a_secret(cluster: Cluster, tmp_path: Path, user: str) -> None:
     given = Given(cluster, tmp_path / "given")
     identity = USERS[user](given)

@@ -187,6 +187,7 @@ async def test_two_live_side_by_side_and_the_same_seed_has_the_same_nodes(tmp_pa
         assert one.first["nodes"] == other.first["nodes"] != third.first["nodes"]
 
 
+@pytest.mark.slow
 async def test_unmoor_can_be_outside(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
     async with simulated.up(path, FAST, "--no-controller") as cluster:
@@ -222,6 +223,7 @@ async def test_unmoor_can_be_outside(tmp_path: Path) -> None:
     assert any(text.startswith("told the cloud to end") and node in text for text in told)
 
 
+@pytest.mark.slow
 async def test_whom_a_deadline_deletes_is_told(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
     async with simulated.up(path) as cluster:

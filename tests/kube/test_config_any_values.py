@@ -209,6 +209,7 @@ async def first_request(config: Config) -> str:
 
 
 @pytest.mark.parametrize("place", places(), ids=lambda place: f"{place.base}: {place.field}")
+@pytest.mark.slow
 async def test_an_odd_value_serves_or_is_refused(file: Path, place: Place) -> None:
     tried: list[Config] = []
     for what, value in ODD.items():

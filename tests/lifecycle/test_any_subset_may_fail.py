@@ -245,6 +245,7 @@ def subsets(size: int) -> list[frozenset[int]]:
     [terminating, emptying, launching, replacing, expiring, drifting],
     ids=lambda make: make.__name__,
 )
+@pytest.mark.slow
 def test_any_subset_of_any_step_may_fail(
     make: Callable[[], World], *, is_done: bool, restarts: bool
 ) -> None:

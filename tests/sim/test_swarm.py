@@ -33,12 +33,14 @@ def lived(seed: int) -> SeedResult:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.slow
 def test_no_rule_is_broken_and_all_settles(seed: int) -> None:
     result = lived(seed)
 
     assert result.ok, f"{result.summary}\n{result.story}"
 
 
+@pytest.mark.slow
 def test_the_same_seed_is_the_same_story_whatever_the_hash_seed() -> None:
     first, second = (_trace(seed) for seed in ("1", "4242"))
 

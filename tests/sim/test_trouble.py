@@ -76,6 +76,7 @@ def lived(names: tuple[str, ...], seconds: float) -> tuple[dict[str, int], list[
 
 
 @pytest.mark.parametrize("name", sorted(MISHAPS))
+@pytest.mark.slow
 def test_a_mishap_happens_again_and_again_and_is_told(name: str) -> None:
     counts, told = lived((name,), LONG_S)
 
@@ -84,6 +85,7 @@ def test_a_mishap_happens_again_and_again_and_is_told(name: str) -> None:
 
 
 @pytest.mark.parametrize("group", ["api", "cloud"])
+@pytest.mark.slow
 def test_calls_meet_the_chosen_faults_and_no_others(group: str) -> None:
     counts, told = lived(chosen([group, "unmoor-crash"]), LONG_S)
 
