@@ -112,3 +112,8 @@ def test_ticks_are_multiples_of_the_period_on_the_wall_clock(
     past_s: float, least_s: float, wait_s: float
 ) -> None:
     assert Moment(NOW.plus(past_s), 1234.5).tick_s(10, least_s) == wait_s
+
+
+@pytest.mark.parametrize("period_s", [0.001, 0.1, 0.2, 0.3])
+def test_the_next_tick_is_never_now(period_s: float) -> None:
+    assert NOW.tick_s(period_s) == period_s

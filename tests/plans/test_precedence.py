@@ -12,11 +12,16 @@ from tests.plans.against_run import Trial
 from tests.plans.dumps import planned, random_dump
 from tests.plans.referee.inputs import catalogue
 from tests.plans.referee.review import review
+from unmoor.lifecycle.planning import direct_rules
+from unmoor.lifecycle.planning.assumptions import Refusal
 from unmoor.lifecycle.planning.sequence import Scope
 from unmoor.model import names
 from unmoor.model.base import JSON
+from unmoor.model.kinds import NODES
+from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import consolidation, precedence
 from unmoor.policy.look import Look
+from unmoor.sim.manifests import settings
 
 
 def tight(**web: Any) -> list[JSON]:
@@ -100,11 +105,36 @@ def test_several_nodes_stay_when_no_order_places_every_pod(
     assert len(command.nodes) == (1 if is_held else 2)
 
 
-@pytest.mark.parametrize("seed", [403, 513, 1080], ids=["precedence", "spare", "three spares"])
-def test_a_roll_leaves_no_pod_waiting_for_a_machine(tmp_path: Path, seed: int) -> None:
+def test_the_rehearsal_can_be_switched_off(tmp_path: Path) -> None:
+    off = settings(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.rehearsal": "false"})[1]
+    assert first_of(tmp_path, *tight(), off) == []
+    survey = surveyed(tmp_path, *with_deadline("5m"), off)
+    assert consolidation.propose(Look(survey.store, survey.moment)).command is not None
+
+
+def test_apply_without_a_controller_refuses_what_needs_an_order(tmp_path: Path) -> None:
+    survey = surveyed(tmp_path, *tight())
+    with pytest.raises(Refusal, match="ReplicaSet default/web must be evicted first"):
+        direct_rules.check_order(Look(survey.store, survey.moment), survey.store.sorted(NODES)[-1:])
+
+
+@pytest.mark.parametrize(("limit", "machines"), [("1000", 3), ("120", 2)])
+def test_spares_stay_within_limits(tmp_path: Path, limit: str, machines: int) -> None:
+    edit = f"--set=provisioner/general.spec.limits.resources.cpu={limit}"
+    [command] = planned(written(tmp_path, *random_dump(513)), edit, "--steps=1")["commands"]
+    assert len(command["replacements"]) == machines
+
+
+@pytest.mark.parametrize(
+    ("seed", "machines"), [(403, 2), (513, 2), (1080, 3)], ids=["order", "spare", "three spares"]
+)
+def test_a_roll_leaves_no_pod_waiting_for_a_machine(
+    tmp_path: Path, seed: int, machines: int
+) -> None:
     items = random_dump(seed)
     trial = Trial(surveyed(tmp_path, *items), is_bound=False)
-    assert trial.compare(Scope(steps=2)).planned[0].replacements
+    assert len(trial.compare(Scope(steps=2)).run[0].replacements) == machines
     first = next(iter(trial.commands.values()))
     assert (first.phase, first.status.message) == ("Succeeded", "")
+    assert first.status.evict_first or seed != 403
     assert review(items, planned(written(tmp_path, *items)), catalogue()) == []

@@ -9,8 +9,11 @@ import pytest
 from tests import builders
 from tests.builders import at, moment
 from tests.policy.underused import LARGE, node, pod
+from unmoor.lifecycle import drain_report
+from unmoor.lifecycle.explaining import eviction
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
+from unmoor.model.node import Node
 from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
@@ -19,6 +22,8 @@ from unmoor.model.workload import ReplicaSet, StatefulSet
 from unmoor.policy import largest_first
 from unmoor.policy.binding import size_of
 from unmoor.policy.drain import Plan
+from unmoor.policy.look import Look
+from unmoor.policy.verdict import Method
 
 BIG = pod("big-1", "a", cpu="4")
 SMALL = pod("small-1", "b", cpu="100m")
@@ -195,3 +200,18 @@ def test_r19_a_critical_pod_waits_for_the_workloads_of_other_nodes(of: Disruptio
     critical = pod("big-1", "b", cpu="4", spec={"priorityClassName": "system-cluster-critical"})
     assert whose_turn(OWNER, CHOOSY, critical, of=of) == []
     assert whose_turn(OWNER, pod("small-2", "c"), critical, of=of) == ["big-1"]
+
+
+def test_a_critical_pod_that_returns_does_not_take_the_workloads_along() -> None:
+    critical = pod("dns-1", "b", spec={"priorityClassName": "system-cluster-critical"})
+    assert whose_turn(OWNER, CHOOSY, OTHER, critical, of=small_first()) == []
+    assert whose_turn(BIG, SMALL, critical) == []
+
+
+def test_a_drain_and_explain_say_who_is_waited_for() -> None:
+    [there, *rest] = node("b", LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
+    assert isinstance(there, Node)
+    view, words = View.of(there, *rest, OWNER, CHOOSY, OTHER, small_first()), "shop/small go first"
+    plan = largest_first.in_turn(view, there, Plan(waiting=(OTHER,), turn=(OTHER,)), moment(1))
+    assert words in drain_report.left(there, Method.TERMINATION, plan)[0].message
+    assert words in str(eviction.of_drain(Look(view, moment(1)), there).refusals)

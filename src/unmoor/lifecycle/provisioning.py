@@ -180,7 +180,8 @@ def _kept_for_moved(view: View, solver: Solver, scene: Scene, plan: Plan) -> dic
     running = (one for one in view.sorted(DISRUPTIONS) if one.is_running)
     owners = {owner.uid for one in running for owner in one.moved}
     bought = (view.all(PODS)[key] for one in plan.machines for key in one.pods)
-    pods = [pod for pod in bought if (by := pod.metadata.controller) and by.uid in owners]
+    pending = (pod for pod in bought if not pod.node_name)
+    pods = [pod for pod in pending if (by := pod.metadata.controller) and by.uid in owners]
     if not pods or len(pods) == len(plan.placements):
         return {}
     alone = solver.solve(scene, pods)

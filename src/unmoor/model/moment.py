@@ -14,6 +14,7 @@ import msgspec
 SECOND = 1.0
 MINUTE = 60 * SECOND
 HOUR = 60 * MINUTE
+MICROSECOND = timedelta(microseconds=1)
 DOUBLINGS_MAX = 30
 """Keeps the power of two of a wait that doubles a small number."""
 FIRST = datetime.min.replace(tzinfo=UTC)
@@ -37,9 +38,9 @@ class Moment(msgspec.Struct, frozen=True):
 
     def tick_s(self, period_s: float, least_s: float = 0.0) -> float:
         """Seconds until the wall clock next reads a multiple of the period, ``least_s`` or more."""
-        now_s = self.wall.timestamp()
-        ticks = max(now_s // period_s + 1, -(-(now_s + least_s) // period_s))
-        return ticks * period_s - now_s
+        now, period = (self.wall - FIRST) // MICROSECOND, max(round(period_s * 1e6), 1)
+        ticks = max(now // period + 1, -(-(now + round(least_s * 1e6)) // period))
+        return (ticks * period - now) / 1e6
 
     def since_s(self, wall: datetime | None) -> float:
         """Seconds from ``wall`` until now; 0 when ``wall`` is unknown or in the future."""

@@ -124,6 +124,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     steering: Annotated[
         bool, Meta(description="pods that move are kept off nodes that are to go soon, by a taint")
     ] = True
+    rehearsal: Annotated[
+        bool,
+        Meta(description="commands count on a scheduler that spreads; off for one that packs"),
+    ] = True
     instance_gc_start_rounds: Annotated[
         int, Meta(description="how many of the searches for lost instances are the quick ones")
     ] = 20
@@ -307,6 +311,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("unmoor.replacedTypeRespect", "", "replaced_type_respect_s", reading.duration(0.0)),
     Setting("unmoor.driftShareMost", "", "drift_share_most", reading.part),
     Setting("unmoor.steering", "", "steering", reading.boolean),
+    Setting("unmoor.rehearsal", "", "rehearsal", reading.boolean),
     Setting("unmoor.instanceGcStartRounds", "", "instance_gc_start_rounds", reading.count(0)),
     Setting("unmoor.outOfService", "", "out_of_service", reading.boolean),
     Setting("unmoor.keptShutdownPods", "", "kept_shutdown_pods", reading.most(0)),

@@ -45,15 +45,15 @@ def in_turn(view: View, node: Node, plan: Plan, moment: Moment) -> Plan:
         return plan
     ahead, turn_of = _ahead(view, command, moment), turns_of(command.status.evict_first)
     now = inf if ahead is None else ahead.turn
-    awaited = (pod for pod in _awaited(view, command) if turn_of(pod) <= now)
     due = [pod for pod in plan.turn if turn_of(pod) <= now]
     behind = ahead if len(due) < len(plan.turn) else None
-    if any(map(tier_of, plan.turn)):
-        # R19 over all nodes: this one has only critical pods left, and others have workloads.
-        is_free = ahead is None and not any(pod.node_name != node.name for pod in awaited)
-        due = [pod for pod in plan.turn if is_free or not tier_of(pod)]
-    elif due and _is_by_size(command):
-        due = _largest(due, awaited)
+    if _is_by_size(command) and (workloads := [pod for pod in due if not tier_of(pod)]):
+        awaited = (pod for pod in _awaited(view, command) if turn_of(pod) <= now)
+        early = {pod.uid for pod in _largest(workloads, awaited)}
+        due = [pod for pod in due if pod.uid in early or tier_of(pod)]
+    # R19, over all nodes of the command.
+    if any(map(tier_of, due)) and any(p.node_name != node.name for p in _awaited(view, command)):
+        due = [pod for pod in due if not tier_of(pod)]
     return msgspec.structs.replace(plan, turn=tuple(due), behind=behind)
 
 

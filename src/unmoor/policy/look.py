@@ -27,7 +27,7 @@ EXPLAINED_PLACES_MAX = 2_000
 """So many nodes are gone through in one look to say why pods have no place, each time all of them:
 about half a millisecond for each."""
 REHEARSED_MAX = 100_000
-"""So many pairs of a pod and a node are scored in one look to rehearse drains: about a second."""
+"""Once a look has scored so many pairs of a pod and a node, it begins no further rehearsal."""
 
 
 class Look:

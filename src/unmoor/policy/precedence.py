@@ -34,7 +34,7 @@ from unmoor.policy.simulation import is_moved
 NODES_MAX = 500
 """Scoring each pod on more nodes would take longer than the rest of a look."""
 SCORES_MAX = 300_000
-"""Orders times pods times nodes: about a second and a half."""
+"""Orders times pods times nodes, a few seconds; up to 100 nodes each order is played twice."""
 ATTEMPTS = 4
 """So many orders are rehearsed at most, the usual one included."""
 
@@ -159,7 +159,7 @@ def best_order(
 def attempts_for(view: View, pods: int) -> int:
     """Return how many orders may be rehearsed for so many moved pods; at least the usual one."""
     nodes = len(view.all(kinds.NODES))
-    if pods <= 1 or nodes > NODES_MAX:
+    if pods <= 1 or nodes > NODES_MAX or not view.settings.rehearsal:
         return 1
     return min(max(SCORES_MAX // (nodes * pods), 1), ATTEMPTS)
 

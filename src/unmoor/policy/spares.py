@@ -88,11 +88,13 @@ def _for_pods(look: Look, machine: NewMachine, pods: tuple[Key, ...]) -> NewMach
         resources.total(simulation.needs_of(look.view.all(PODS)[key]) for key in keys)
         for keys in (machine.pods, pods)
     )
-    types = (one for one in machine.instance_types if offerings_of(simulation.types[one], wanted))
+    sold = {one: offerings_of(simulation.types[one], wanted) for one in machine.instance_types}
+    prices = [each.price_usd_per_h for some in sold.values() for each in some]
     return replace(
         machine,
         pods=pods,
         requirements=wanted,
-        instance_types=tuple(types),
+        instance_types=tuple(one for one in sold if sold[one]),
+        price_usd_per_h=min(filter(None, prices), default=None),
         requests=resources.add(resources.subtract(machine.requests, old), new),
     )

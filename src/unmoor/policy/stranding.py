@@ -76,10 +76,10 @@ def rehearsed(
 ) -> Played | None:
     """Play a command's drain in the best order that is found.
 
-    None above ``NODES_MAX`` nodes, when the look has rehearsed enough, and where it takes other
+    None when it is off, above ``NODES_MAX`` nodes, when the look has rehearsed enough or takes
     nodes for gone. ``is_of_each_type``: a replacement gets a pod only if all of its types take it.
     """
-    view, simulation = look.view, look.simulation
+    view, simulation = look.view, look.simulation if look.view.settings.rehearsal else None
     moved, nodes = (
         [view.all(kinds.PODS)[key] for key in plan.placements],
         len(view.all(kinds.NODES)),
@@ -116,7 +116,8 @@ def _crowded_out(played: Played | None) -> str:
     return (
         f"pod {'/'.join(played.left[0].key)} would stay Pending: all pods fit if they are packed, "
         "but kube-scheduler, which binds one at a time, is expected to leave it no place in any "
-        "order of eviction that was tried; more free room on nodes that are up would allow this"
+        "order of eviction that was tried; more free room on nodes that are up would allow this, "
+        "or unmoor.rehearsal off if your scheduler packs"
     )
 
 

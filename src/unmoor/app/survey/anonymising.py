@@ -15,7 +15,6 @@ from typing import Any
 
 from unmoor.app.survey import adoption, node_groups, shutdown_texts
 from unmoor.app.survey.inventory import READ, Inventory
-from unmoor.app.survey.offerings import OF_INSTANCE_TYPE
 from unmoor.app.survey.pseudonyms import Pseudonyms
 from unmoor.model import duration, names, requirement
 from unmoor.model.base import JSON
@@ -57,6 +56,7 @@ _DESCRIPTIVE_LABELS = {
     names.OBSERVED,
 }
 """Key and value stay."""
+_OF_INSTANCE_TYPE = re.compile(r"karpenter\.(k8s\.[a-z]+|azure\.com)/instance-[-a-z]+")
 _KNOWN_KEYS = {
     *_DESCRIPTIVE_LABELS,
     *node_groups.GROUP_LABELS,
@@ -200,7 +200,7 @@ class Anonymiser:
         return made
 
     def _is_of_type(self, key: str) -> bool:
-        return key in self._of_types or bool(OF_INSTANCE_TYPE.fullmatch(key))
+        return key in self._of_types or bool(_OF_INSTANCE_TYPE.fullmatch(key))
 
     def _key(self, key: str) -> str:
         if key in _KNOWN_KEYS or _SYSTEM_KEY.fullmatch(key) or self._is_of_type(key):

@@ -8,7 +8,6 @@ Must not: invent a price.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
@@ -26,8 +25,6 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.wording import counted, named
 
 UNKNOWN = "unknown"
-OF_INSTANCE_TYPE = re.compile(r"karpenter\.(k8s\.[a-z]+|azure\.com|kwok\.sh)/instance-[-a-z]+")
-"""The labels by which Karpenter's providers describe a type."""
 _OF_FAMILY = ("/instance-hypervisor", "/instance-cpu-manufacturer", "-in-transit-supported")
 """Labels that the catalogue lacks and that all virtual sizes of a family share."""
 
@@ -167,7 +164,7 @@ def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[
         name: {
             key: value
             for key, value in max((node.metadata.labels for node in those), key=len).items()
-            if OF_INSTANCE_TYPE.fullmatch(key)
+            if key.startswith("karpenter.") and "/instance-" in key
         }
         for name, those in _by_type(nodes).items()
     }

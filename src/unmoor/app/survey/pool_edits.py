@@ -19,6 +19,7 @@ from unmoor.lifecycle.explaining.vocabulary import translated
 from unmoor.lifecycle.planning import what_if
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, provisioner
+from unmoor.model.base import with_meta
 
 _V1ALPHA5_ONLY = {*provisioner.ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
 _NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
@@ -63,7 +64,9 @@ def edited(survey: Survey, texts: Collection[str]) -> Survey:
     for kind in kinds.KINDS.values():
         for key, one in after.all(kind).items():
             if one != before.all(kind).get(key):
-                adoption.put(survey.store, one)
+                # A projection takes the nodes of a running command for deleted.
+                deleted_at = survey.store.all(kind).get(key, one).metadata.deletion_timestamp
+                adoption.put(survey.store, with_meta(one, deletion_timestamp=deleted_at))
     survey.store.configure(after.settings)
     return replace(survey, notes=(f"what if {'; '.join(texts)}", *notes_after(survey, after)))
 

@@ -195,9 +195,11 @@ def _directly(
         raise Refusal(NEEDS_CONTROLLER)
     projected = Projection(view, moment)  # nobody writes the Machines' conditions
     command = assumptions.confirmed(projected, plan, progress.number, nodes, moment)
-    node = direct_rules.first_to_drain(Look(projected, moment), nodes)
+    look = Look(projected, moment)
+    node = direct_rules.first_to_drain(look, nodes)
     first = command.nodes[nodes.index(node)]
     if not progress.has_cordoned:
+        direct_rules.check_order(look, nodes)
         stale = tuple(one for one in view.sorted(NODES) if direct_rules.cleanup(view, one))
         return Cordon(tuple(nodes), stale)
     if taken := tuple(one.name for one in nodes if not one.is_cordoned):

@@ -22,7 +22,7 @@ from unmoor.model.machine import Machine
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy import protection, settling
+from unmoor.policy import precedence, protection, settling
 from unmoor.policy.look import Look
 
 CLAIM = "apply"
@@ -58,6 +58,15 @@ def first_to_drain(look: Look, nodes: Sequence[Node]) -> Node:
         "its pods fit elsewhere only if its nodes are drained together, which takes a running "
         "unmoor; or plan fewer nodes with --node"
     )
+
+
+def check_order(look: Look, nodes: Sequence[Node]) -> None:
+    """Raise Refusal when the pods must be evicted in an order, which only the controller keeps."""
+    for one in precedence.of_command(look, [one.name for one in nodes], is_by_size=False)[:1]:
+        raise Refusal(
+            f"the pods of {one.kind} {one.namespace}/{one.name} must be evicted first, or others "
+            "could take their only room; that takes a running unmoor, or evict them and plan again"
+        )
 
 
 def rival_of(view: View, node: Node) -> Node | None:

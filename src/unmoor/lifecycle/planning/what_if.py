@@ -42,7 +42,7 @@ AHEAD_MAX_S = 10 * 366 * 86_400
 EDIT = re.compile(
     r"(?P<object>[^=]+?)\.(?P<path>(?:spec|metadata)\.[^=]+)=(?P<value>.*)", re.DOTALL
 )
-_PODS_OR_PERCENT = re.compile(r"[0-9]{1,9}|(100|[0-9]{1,2})%")
+_PERCENT = re.compile(r"(100|[0-9]{1,2})%")
 _EDITABLE = ("spec.", "metadata.labels.", "metadata.annotations.")
 
 
@@ -83,7 +83,7 @@ def delete(world: Projection, texts: Iterable[str]) -> tuple[str, ...]:
 
 def set_fields(world: Projection, texts: Collection[str]) -> None:
     """Apply ``KIND/NAME.PATH=VALUE`` and ``settings.KEY=VALUE``; they are validated together."""
-    edited, data = {}, {}
+    edited, data, before = {}, {}, dict(world.all(kinds.BUDGETS))
     for text in texts:
         if text.startswith("settings.") and "=" in text:
             key, _, value = text.removeprefix("settings.").partition("=")
@@ -106,7 +106,7 @@ def set_fields(world: Projection, texts: Collection[str]) -> None:
         world.put(new)
     for one in edited.values():
         _validate(one)
-        if isinstance(one, PodDisruptionBudget):
+        if isinstance(one, PodDisruptionBudget) and one.spec != before[one.key].spec:
             world.put(_recounted(one))
     if texts:
         world.mark(disruption_conditions.PARTS)
@@ -121,11 +121,11 @@ def _recounted(budget: PodDisruptionBudget) -> PodDisruptionBudget:
             f"{called}: one of spec.minAvailable and spec.maxUnavailable must be set; --set the "
             "other one to null"
         )
-    if not _PODS_OR_PERCENT.fullmatch(str(given[0])):
+    if not (given[0] >= 0 if isinstance(given[0], int) else _PERCENT.fullmatch(given[0])):
         raise WhatIfError(f'{called}: "{given[0]}" is no number of pods: write 2, or 50%')
     amount = scaled(given[0], status.expected_pods)
     desired = amount if spec.max_unavailable is None else max(status.expected_pods - amount, 0)
-    allowed = max(status.current_healthy - desired, 0)
+    allowed = max(status.current_healthy - desired, 0) if status.expected_pods else 0
     return replace(
         budget, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
     )
