@@ -15,14 +15,14 @@ from tests.plans.referee.review import review
 pytestmark = pytest.mark.e2e
 
 
-@pytest.mark.parametrize("seed", [*range(16), 46, 83, 440, 467])  # these once differed
+@pytest.mark.parametrize("seed", [*range(16), 46, 83, 440, 467, 1802])  # these once differed
 def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=True).compare()
     assert found.planned
     assert (found.run, found.run_price) == (found.planned, found.planned_price)
 
 
-@pytest.mark.parametrize("seed", [*range(16), 72, 86, 242])  # ephemeral volumes; returning pods
+@pytest.mark.parametrize("seed", [*range(16), 72, 86, 242, 1201, 1304])  # these once differed
 def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare()
     assert found.run[0] == found.planned[0]
