@@ -51,7 +51,10 @@ class Past:
         if is_free and instance is not None and not true.is_going(instance):
             asking = self.asking(node)
             active = [one for one in asking if true.is_active(one)]
-            yield from ((node, command) for command in active or asking)
+            # One that a person took away is not what deletes a node that a later one has marked.
+            mark = truth.get("Disruption", true.marks_of(node).get(names.DISRUPTION, ""))
+            named = [one for one in active if mark is not None and true.uid(one) == true.uid(mark)]
+            yield from ((node, command) for command in named or active or asking)
 
     def asking(self, node: JSON) -> list[JSON]:
         """Return the commands that want a node gone; also those that a person took away lately."""

@@ -45,6 +45,9 @@ class Priced:
             return
         left_out = (command.get("status") or {}).get("leftOut") or {}
         going = [n for n in command["spec"].get("nodes") or () if n["name"] not in left_out]
+        nodes = (self._truth.get("Node", one["name"]) for one in going)
+        if all(node is None or true.is_deleting(node) for node in nodes):
+            return  # A person has deleted them: their pods need what comes, whatever it costs.
         known = [self._of_node.get(one["uid"]) for one in going]
         come = [one for one in self._truth.all("Machine") if true.uid(one) in launched.values()]
         coming = [self._price(one) for one in come]

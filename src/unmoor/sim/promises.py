@@ -219,7 +219,7 @@ class Promises:
             return  # It has had another place since, and loses that; others come first now.
         if true.uid(first) in truth.risen and self._is_taken(plan, pod, before):
             return
-        if self._is_known(first, pod, lately) and self._takes(first, pod, before):
+        if self._is_known(first, pod, lately) and self._takes(plan, first, pod, before):
             self._breach(
                 ONCE, f"{who}: pod {true.name(pod)} had {before} coming up and got {place}"
             )
@@ -249,8 +249,11 @@ class Promises:
         is_sure = is_launched or self._truth.is_in_stock
         return is_sure and self._news.of_company(_insisting(self._truth, pod)) < lately
 
-    def _takes(self, machine: JSON, pod: JSON, place: str) -> bool:
-        """Whom it was made for comes first; a later pod goes there when all have room together."""
+    def _takes(self, plan: Promised, machine: JSON, pod: JSON, place: str) -> bool:
+        """Whom it was made for comes first; a later pod goes there when all have room together.
+
+        Pods that the plan has on other places that were there count for spread and affinity.
+        """
         truth = self._truth
         mine = self._made_for.get(true.uid(machine), frozenset())
         is_first = true.uid(pod) in mine
@@ -260,7 +263,13 @@ class Promises:
             if truth.promised.get(true.uid(one), ("", 0.0))[0] == place
             and (true.uid(one) in mine or not is_first)
         ]
-        left = [one.name for one in refused(truth, {place: meant})]
+        meant += [] if is_first else [k for k in plan.places.get(place, ()) if k not in meant]
+        others = {
+            at: [key for key in pods if key not in meant]
+            for at, pods in plan.places.items()
+            if at != place and at.removeprefix(MACHINE) not in plan.made
+        }
+        left = [one.name for one in refused(truth, others | {place: meant}) if one.place == place]
         return true.name(pod) not in left if is_first else not left
 
     def _look_for_room(self, machine: JSON) -> None:
