@@ -29,7 +29,13 @@ def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> N
     assert abs(found.error) <= TOLERANCE
 
 
-@pytest.mark.parametrize("seed", [1, 9])
+@pytest.mark.parametrize("seed", [527, 536, 1030, 2048, 2174, 3202, 3286])
+def test_pods_are_evicted_in_the_order_that_was_rehearsed(tmp_path: Path, seed: int) -> None:
+    """Otherwise the run of each of these ends at another price."""
+    assert Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare().is_equal
+
+
+@pytest.mark.parametrize("seed", [1, 9, 1041, 1059, 1610, 3063])
 def test_the_sequence_is_equal_when_a_command_lets_pending_pods_in(
     tmp_path: Path, seed: int
 ) -> None:

@@ -5,7 +5,7 @@ from tests.lifecycle.driver import World
 from tests.lifecycle.pending import waiting
 from tests.lifecycle.replacing import bodies
 from tests.lifecycle.rows import PROVISIONING
-from tests.policy.test_largest_first import PATIENCE_S, command
+from tests.policy.test_eviction_order import PATIENCE_S, command
 from tests.policy.underused import TYPES, consolidated, node, pod
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.app.small_dumps import kept, node, pod, surveyed, written
+from tests.app.small_dumps import budget, kept, node, pod, surveyed, written
 from tests.plans.against_run import Trial
 from tests.plans.dumps import planned, random_dump
 from tests.plans.referee.inputs import catalogue
@@ -17,9 +17,10 @@ from unmoor.lifecycle.planning.assumptions import Refusal
 from unmoor.lifecycle.planning.sequence import Scope
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import consolidation, precedence
+from unmoor.policy.binding import waves_of
 from unmoor.policy.look import Look
 from unmoor.sim.manifests import settings
 
@@ -74,7 +75,7 @@ def test_a_near_deadline_leaves_no_time_for_an_order_so_the_node_stays(tmp_path:
 def test_a_look_that_has_rehearsed_enough_goes_by_the_packing(tmp_path: Path) -> None:
     survey = surveyed(tmp_path, *with_deadline("5m"))
     look = Look(survey.store, survey.moment)
-    look.rehearsals_left = 0
+    look.scores_left = 0
     assert consolidation.propose(look).command is not None
 
 
@@ -138,3 +139,17 @@ def test_a_roll_leaves_no_pod_waiting_for_a_machine(
     assert (first.phase, first.status.message) == ("Succeeded", "")
     assert first.status.evict_first or seed != 403
     assert review(items, planned(written(tmp_path, *items)), catalogue()) == []
+
+
+@pytest.mark.parametrize(
+    ("is_reversed", "later"), [(False, ["big-1", "small-1"]), (True, ["small-1", "big-1"])]
+)
+def test_the_later_turns_of_budgets_may_come_in_any_order(
+    tmp_path: Path, later: list[str], *, is_reversed: bool
+) -> None:
+    pods = [
+        pod(f"{app}-{n}", "old", cpu) for app, cpu in (("big", "2"), ("small", "1")) for n in "01"
+    ]
+    view = surveyed(tmp_path, node("old"), *pods, budget("big", 1), budget("small", 1)).store
+    waves = waves_of(view, ["old"], view.all(PODS), is_by_size=True, is_reversed=is_reversed)
+    assert [[one.name for one in wave] for wave in waves] == [["big-0", "small-0"], later]

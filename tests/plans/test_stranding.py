@@ -13,11 +13,13 @@ from unmoor.lifecycle.planning.projection import Projection
 from unmoor.lifecycle.planning.sequence import Scope, Sequence
 from unmoor.model import names
 from unmoor.model.base import JSON
+from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import candidates, consolidation, stranding
 from unmoor.policy.binding import NODES_MAX
 from unmoor.policy.look import Look
 from unmoor.policy.removal import Removal, removal_of
 from unmoor.policy.verdict import Method, Reason
+from unmoor.sim.manifests import settings
 
 
 @pytest.mark.parametrize(
@@ -60,14 +62,31 @@ def why_old_stays(directory: Path, *objects: JSON) -> str:
     return "".join(o.message for o in found.verdicts if o.subject.name == "old" and o.is_refusal)
 
 
-@pytest.mark.parametrize("key", [names.HOSTNAME, names.ZONE])
+@pytest.mark.parametrize(
+    ("key", "rehearsal", "is_held"),
+    [
+        (names.HOSTNAME, "false", True),
+        (names.HOSTNAME, "true", False),  # It is evicted first.
+        (names.ZONE, "false", False),
+    ],
+)
 def test_another_moved_pod_takes_the_room_beside_a_peer_that_stays(
-    tmp_path: Path, key: str
+    tmp_path: Path, key: str, rehearsal: str, *, is_held: bool
 ) -> None:
     moved = (pod("big-0", "old", "8"), pod("web-0", "old", "7", affinity=near("db", key)))
     staying = (pod("db-0", "b", "2"), kept("b", "m5.4xlarge"), pod("x-0", "a", "7"))
-    why = why_old_stays(tmp_path, *moved, *staying)
-    assert "web-0 would stay Pending" in why if key == names.HOSTNAME else not why
+    chosen = settings(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.rehearsal": rehearsal})[1]
+    why = why_old_stays(tmp_path, *moved, *staying, chosen)
+    assert "web-0 would stay Pending" in why if is_held else not why
+
+
+def test_a_returning_pod_would_have_its_new_volume_made_for_the_node_that_goes(
+    tmp_path: Path,
+) -> None:
+    survey = surveyed(tmp_path, *random_dump(527))
+    found = consolidation.propose(Look(survey.store, survey.moment))
+    assert found.command is None
+    assert any("new ephemeral volume" in one.message for one in found.verdicts)
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.wording import NAMED_MAX
 from unmoor.policy import drain as policy
-from unmoor.policy import largest_first
+from unmoor.policy import eviction_order
 from unmoor.policy.drain import Deadline, Plan
 from unmoor.policy.pods import Patience
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -246,10 +246,8 @@ def _evicting(
     known: eviction.Known,
     moment: Moment,
 ) -> Progress:
-    memory, plan = known.memory, phase.plan
-    left_s = order.deadline.left_s(moment.wall)
-    if not policy.is_hurried(view, view.pods_on(node.name), left_s):
-        plan = largest_first.in_turn(view, node, plan, moment)
+    memory, left_s = known.memory, order.deadline.left_s(moment.wall)
+    plan = eviction_order.in_turn(view, node, phase.plan, moment, left_s)
     asking: Step[Memory] | None = None
     if memory.over_at is None and left_s is not None and left_s <= 0:
         # Whoever is there without our knowing is to be told to go, too.

@@ -13,6 +13,7 @@ Must not: decide where a pod fits (``engine``), or launch (``launch``).
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import TypeVar
 
 import msgspec
 
@@ -35,7 +36,8 @@ from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.policy import (
-    largest_first,
+    deferral,
+    eviction_order,
     moving,
     nomination,
     on_order,
@@ -46,6 +48,7 @@ from unmoor.policy import (
 from unmoor.policy.provisionable import Wanting
 from unmoor.policy.stock import Sold
 
+V = TypeVar("V")
 CREATED_MAX = 3_000
 """So many machines are created in one step; the others in the next, a moment later."""
 
@@ -56,8 +59,8 @@ class Memory(msgspec.Struct, frozen=True):
     ``known``: pods (uid) that are in the batch, or were planned. ``began_at``: when the batch under
     way began, None when there is none; ``latest_at``: when the last pod joined it. ``again_at``:
     when pods that were planned and still wait are looked at again. ``refused``: by provisioner, the
-    last refusal of a machine of it. ``scenery`` and ``solver`` keep what the last look has found
-    out.
+    last refusal of a machine of it. ``unplaced_at``: by uid, when a pod that still waits was last
+    found to have no place. ``scenery`` and ``solver`` keep what the last look has found out.
     """
 
     known: frozenset[str] = frozenset()
@@ -66,6 +69,7 @@ class Memory(msgspec.Struct, frozen=True):
     again_at: float = 0.0
     told: Told = Told()
     refused: dict[str, Refused] = {}
+    unplaced_at: dict[str, float] = {}
     scenery: Scenery = msgspec.field(default_factory=Scenery)
     solver: Solver = msgspec.field(default_factory=Solver)
 
@@ -140,22 +144,41 @@ def _plan(
 ) -> Step[Memory]:
     refused, complaints = refusals.look(view, batch.refused, moment)
     batch = msgspec.structs.replace(batch, refused=refused)
+    pending = wanting.pending
+    wanting = deferral.without_deferred(view, wanting, batch.unplaced_at, moment)
     scene, plan = planned(view, wanting, types, batch, moment)
     plan = _without_premature(view, plan, wanting, moment)
     order = Order(view, scene, plan, wanting)
     result = order.result()
     said, told = report.events(view, wanting, result, batch.told, moment)
+    deferred = {pod.uid for pod in pending} - {pod.uid for pod in wanting.pending}
+    told = msgspec.structs.replace(told, failed=_only(batch.told.failed, deferred) | told.failed)
+    unplaced_at = _only(batch.unplaced_at, deferred)
+    unplaced_at |= {pod.uid: moment.mono for pod in wanting.pending if pod.key in plan.refused}
     retry_s = view.settings.cadence.pending_pod_retry_s
     again_at = moment.mono if order.is_cut else moment.after(retry_s)
     return Step(
         effects=(*order.creates, *_nominated(result.places), *say_all(complaints), *said),
         memory=msgspec.structs.replace(
-            batch, began_at=None, latest_at=0.0, again_at=again_at, told=told
+            batch,
+            began_at=None,
+            latest_at=0.0,
+            again_at=again_at,
+            told=told,
+            unplaced_at=unplaced_at,
         ),
         verdicts=(*complaints, *wanting.verdicts, *report.verdicts(wanting, result)),
         wake_at=again_at,
-        facts=(Fact("provisioner_scheduling_queue_depth", value=float(len(wanting.pods))),),
+        facts=(
+            Fact(
+                "provisioner_scheduling_queue_depth", value=float(len(wanting.pods) + len(deferred))
+            ),
+        ),
     )
+
+
+def _only(known: dict[str, V], uids: set[str]) -> dict[str, V]:
+    return {uid: one for uid, one in known.items() if uid in uids}
 
 
 def planned(
@@ -226,7 +249,7 @@ def _without_premature(view: View, plan: Plan, wanting: Wanting, moment: Moment)
     A greedy plan in another order may not find those again. If the command was wrong, the pod's
     successor is pending soon, and gets its machine then.
     """
-    queued = {pod.key for pod in wanting.leaving if largest_first.is_queued(view, pod, moment)}
+    queued = {pod.key for pod in wanting.leaving if eviction_order.is_queued(view, pod, moment)}
     needed = tuple(one for one in plan.machines if not queued.issuperset(one.pods))
     return msgspec.structs.replace(plan, machines=needed)
 

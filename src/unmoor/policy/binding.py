@@ -5,7 +5,7 @@ Must not: know any method, or decide whether a command runs (``stranding``).
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 
@@ -30,6 +30,8 @@ from unmoor.policy.pods import may_return
 NODES_MAX = 100
 """Of more nodes kube-scheduler may score only a part, and a dump does not tell which
 (its ``percentageOfNodesToScore``)."""
+NODES_IN_ORDER_MAX = 10
+"""In a larger command equal pods are evicted from all nodes at once: each would add a look."""
 
 
 def size_of(pod: Pod, known: Requests | None = None) -> int:
@@ -56,44 +58,60 @@ def waves_of(
     *,
     is_by_size: bool,
     first: Iterable[Precedence] = (),
+    is_reversed: bool = False,
 ) -> list[list[Pod]]:
     """Return the pods in the order of their successors: by tier, precedence and budget's turn.
 
     ``going``: their nodes, in the command's order. ``is_by_size``: the largest are evicted first.
+    ``is_reversed``: pods that may come in any order come the other way round.
     """
     nodes, turn_of = {name: at for at, name in enumerate(going)}, turns_of(first)
+    pods = [view.all(kinds.PODS)[key] for key in moved]
+    known = Requests()
+    late = {pod.key: (-size_of(pod, known) if is_by_size else 0, _delay(pod)) for pod in pods}
 
     def rank(pod: Pod) -> tuple[object, ...]:
-        priority, node = pod.spec.priority or 0, nodes.get(pod.node_name, -1)
-        return (_lateness(pod, is_by_size=is_by_size), -priority, node, pod.key)
+        return (late[pod.key], nodes.get(pod.node_name, -1), -(pod.spec.priority or 0), pod.key)
 
-    pods = sorted((view.all(kinds.PODS)[key] for key in moved), key=rank)
     evicted = Counter[tuple[float, Key]]()
     waves: dict[tuple[int, float, int], list[Pod]] = {}
-    for pod in pods:
+    for pod in sorted(pods, key=rank):
         ahead, turn = turn_of(pod), 0
         for budget in drain.budgets_over(view, pod):
             turn = evicted[ahead, budget.key] // max(budget.status.disruptions_allowed, 1)
             evicted[ahead, budget.key] += 1
         waves.setdefault((drain.tier_of(pod), ahead, turn), []).append(pod)
+    for (_, _, turn), wave in waves.items() if is_reversed else ():
+        wave.reverse()
+        if not turn:  # Later turns come whenever a budget recovers, whatever their size.
+            wave.sort(key=lambda pod: late[pod.key])
     return [waves[key] for key in sorted(waves)]
 
 
-def reversed_wave(wave: list[Pod], *, is_by_size: bool) -> list[Pod]:
-    """Return a wave with the pods that may come in any order the other way round."""
-    backwards = wave[::-1]  # The sort is stable.
-    return sorted(backwards, key=lambda pod: _lateness(pod, is_by_size=is_by_size))
+def batches_of(going: Sequence[str], *, is_by_size: bool) -> Callable[[Pod], tuple[int, int]]:
+    """Return what tells when a pod of a wave is evicted: the lowest first, equal ones together."""
+    known = Requests()
+    nodes = {name: at for at, name in enumerate(going) if len(going) <= NODES_IN_ORDER_MAX}
+    if not is_by_size:
+        return _at_once
+    return lambda pod: (-size_of(pod, known), nodes.get(pod.node_name, 0))
 
 
-def _lateness(pod: Pod, *, is_by_size: bool) -> tuple[int, int, int]:
-    """Within a wave, successors that are equal in this come at the same time."""
-    size = size_of(pod) if is_by_size else 0
+def _at_once(_: Pod) -> tuple[int, int]:
+    return (0, 0)
+
+
+def has_new_claim(pod: Pod) -> bool:
+    """True when a claim is made for each successor, which cannot be bound before that."""
+    return any(one.ephemeral for one in pod.spec.volumes)
+
+
+def _delay(pod: Pod) -> int:
+    """Of pods that are evicted together, the successors of the lowest are bound first."""
     owner = pod.metadata.controller
     if owner is not None and owner.kind == kinds.STATEFUL_SETS.kind:
-        return (-size, 2, 0)  # It is made when its predecessor is gone.
-    # The first attempt fails for lack of the new claim, and smaller pods do not wait then.
-    has_new_claim = any(one.ephemeral for one in pod.spec.volumes)
-    return (0, 1, -size) if has_new_claim else (-size, 0, 0)
+        return 2  # It is made when its predecessor is gone.
+    return int(has_new_claim(pod))
 
 
 def left_pending(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
@@ -106,30 +124,50 @@ def left_pending(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
 class Binding:
     """The pods of one command, bound one after the other.
 
-    ``after``: without the nodes that go; a move must be legal there. ``during``: what is scored,
-    with their pods and the steering taints. ``variants``: of each replacement, by its name.
+    ``after``: without the nodes that go. ``during``: what is scored, with their pods and the
+    steering taints. ``variants``: of each replacement, by its name.
     """
 
-    def __init__(self, after: Floor, during: Floor, variants: Mapping[str, list[Standing]]) -> None:
-        """Bind nothing yet. The floors and variants are changed as pods are bound."""
+    def __init__(
+        self,
+        after: Floor,
+        during: Floor,
+        variants: Mapping[str, list[Standing]],
+        *,
+        is_strict: bool = False,
+    ) -> None:
+        """Bind nothing yet. The floors and variants are changed as pods are bound.
+
+        ``is_strict``: a move must also be legal ``after``, which the scheduler does not ask.
+        """
         self._after, self._during, self._variants = after, during, variants
+        self._is_strict = is_strict
+        self.is_legal_after = True
+        """False once a topology spread was met only by counting the drained nodes."""
         self.placements: dict[Key, str] = {}
         self.given_up: dict[Key, tuple[str, ...]] = {}
+        self.returned: list[Pod] = []
+        """Those that land on a drained node first."""
 
-    def bind_all(self, waves: list[list[Pod]]) -> list[Pod]:
-        """Return the pods that find no node, although they are tried again after the rest."""
+    def bind_all(
+        self, waves: list[list[Pod]], batch_of: Callable[[Pod], tuple[int, int]] = _at_once
+    ) -> list[Pod]:
+        """Return the pods that find no node, although they are tried again after the rest.
+
+        ``batch_of``: see :func:`batches_of`. A pod counts for a spread until it is evicted.
+        """
         waiting: list[Pod] = []
-        returned: list[Pod] = []
         for wave in waves:
+            running = deque(sorted(wave, key=batch_of))
             for pod in wave:
-                self._during.terminate(pod)
-            for pod in wave:
+                while running and batch_of(running[0]) <= batch_of(pod):
+                    self._during.terminate(running.popleft())
                 if self._returns(pod):
-                    returned.append(pod)
+                    self.returned.append(pod)
                 elif not self._bind(pod, is_early=True):
                     waiting.append(pod)
             waiting = left_pending(waiting, self._bind)
-        return left_pending([*waiting, *returned], self._bind) if returned else waiting
+        return left_pending([*waiting, *self.returned], self._bind) if self.returned else waiting
 
     def _returns(self, pod: Pod) -> bool:
         """R1: it lands on a node that is drained, so it gets a lasting place after all others."""
@@ -143,12 +181,15 @@ class Binding:
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
         wish = self._after.wish_of(pod)
-        allowed = [one.name for one in takers(wish, self._after)]
+        allowed = lasting = [one.name for one in takers(wish, self._after)]
         if is_early and self._depends_on_others(wish):
             meanwhile = {one.name for one in takers(wish, self._during)}
-            allowed = [name for name in allowed if name in meanwhile]
+            # A pod that is bound beside a terminating peer runs, but has lost that peer.
+            among = lasting if self._is_strict or wish.near else self._after.sites
+            allowed = [name for name in among if name in meanwhile]
         if (node := self._best(wish, allowed)) is None:
             return False
+        self.is_legal_after &= node in lasting
         self.placements[pod.key] = node
         if lost := _given_up(wish, self._after, node):
             self.given_up[pod.key] = lost

@@ -17,6 +17,7 @@ from datetime import datetime
 import msgspec
 
 from unmoor.model import duration, names
+from unmoor.model.base import with_meta
 from unmoor.model.disruption import Precedence
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.moment import FIRST, Moment, later, utc
@@ -75,6 +76,12 @@ def deadline_of(node: Node, default_s: float | None) -> Deadline:
     first = min([*times, *([at] if at else [])], default=None)
     length_s = None if first is None or since is None else (first - since).total_seconds()
     return Deadline(first, problem, length_s)
+
+
+def allowed_s(view: View, node: Node, moment: Moment) -> float | None:
+    """Return how many seconds a drain of the node may take if it begins now; None: any."""
+    deleted = with_meta(node, deletion_timestamp=moment.wall)
+    return deadline_of(deleted, view.settings.drain_deadline_s).length_s
 
 
 def _read(text: str, since: datetime | None) -> tuple[datetime | None, str]:

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from unmoor.engine.scene import Doubts
+from unmoor.engine.scheduler.floor import Usage
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
@@ -56,8 +57,8 @@ class Look:
         self.is_simulated = False
         """True once a method has asked for the simulation."""
         self._explained = 0
-        self.rehearsals_left = REHEARSED_MAX
-        """What ``stranding`` may still spend; then commands go by the packing alone."""
+        self.scores_left = REHEARSED_MAX
+        """What rehearsals may still spend; then commands go by the packing alone."""
         self.totals: Mapping[str, tuple[float, float]] | None = None
         """Price and disruption of all nodes by provisioner, once they were added up (3.11)."""
         self.moved: tuple[Moved, ...] | None = None
@@ -82,6 +83,11 @@ class Look:
     def rest_search(self, placed: int) -> None:
         """Note that a search has placed so many pods in vain; 0: it has found something."""
         self._simulator.rests[self.is_observing] = search_rest.after(placed, self.view, self.moment)
+
+    @cached_property
+    def usage(self) -> Usage:
+        """What the rehearsals of this look know of pods."""
+        return Usage()
 
     @cached_property
     def roster(self) -> Roster:

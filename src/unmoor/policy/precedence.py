@@ -9,32 +9,32 @@ Must not: know any method, or decide whether a command runs (``stranding``).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Mapping, Sequence
+from collections.abc import Collection, Container, Sequence
 from enum import Enum, auto
-from types import MappingProxyType
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.engine.places import Sources, made_of
-from unmoor.engine.scene import Place
-from unmoor.engine.scheduler.floor import Floor, Usage
-from unmoor.engine.sites import Standing
-from unmoor.model import kinds, taint
-from unmoor.model.base import with_meta
+from unmoor.engine.plan import Plan
+from unmoor.model import kinds
+from unmoor.model.base import Key
 from unmoor.model.disruption import Precedence
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import binding, drain
-from unmoor.policy.binding import Binding, reversed_wave, waves_of
+from unmoor.policy.binding import waves_of
 from unmoor.policy.look import Look
 from unmoor.policy.pods import may_return
+from unmoor.policy.rehearsal import Played, Rehearsal, replacements
 from unmoor.policy.simulation import is_moved
 
 NODES_MAX = 500
 """Scoring each pod on more nodes would take longer than the rest of a look."""
 SCORES_MAX = 300_000
 """Orders times pods times nodes, a few seconds; up to 100 nodes each order is played twice."""
+SETUP_PODS = 10
+"""To set a rehearsal up takes as long as to bind so many pods."""
 ATTEMPTS = 4
 """So many orders are rehearsed at most, the usual one included."""
 
@@ -49,63 +49,6 @@ class Search(Enum):
     """Also when a pod is stranded only by bad luck."""
 
 
-class Coming(NamedTuple):
-    """What a plan adds to the nodes of a view.
-
-    ``launched``: nodes of the view that have no DaemonSet pods yet. ``variants``: each replacement
-    of the command by its name, empty, as each type that the cloud may pick; the expected one first.
-    """
-
-    launched: Container[str] = ()
-    variants: Mapping[str, Sequence[Place]] = MappingProxyType({})
-
-
-class Rehearsal:
-    """The drain of some nodes, to be played in any order, any number of times."""
-
-    def __init__(
-        self,
-        look: Look,
-        going: Sequence[str],
-        tainted: Container[str],
-        usage: Usage,
-        coming: Coming = Coming(),
-    ) -> None:
-        """``tainted``: the nodes that bear the steering taint meanwhile."""
-        assert look.simulation is not None, "without a simulation nothing is rehearsed"
-        self.view, self.going = look.view, going
-        self.is_hurried = any(_is_hurried(look, name) for name in going)
-        """A drain deadline leaves no time for pods to wait for each other."""
-        self.plays = 0
-        self._usage, self._variants = usage, coming.variants
-        nodes = (one for one in look.simulation.scene.places if one.is_node)
-        # Ties go to the first, and must not depend on how replacements are named.
-        there = sorted(nodes, key=lambda one: one.name in coming.launched)
-        places = [_schedulable(look.view, one, coming.launched) for one in there]
-        places += [some[0] for some in coming.variants.values()]
-        self._after = [one for one in places if one.name not in going]
-        self._during = [_during_drain(one, going, tainted) for one in places]
-
-    def play(self, waves: list[list[Pod]], *, is_reversed: bool = False) -> Played:
-        """Bind the pods in this order. ``is_reversed``: the last of equal nodes wins a tie."""
-        self.plays += 1
-        view, step = self.view, -1 if is_reversed else 1
-        empty = {
-            name: [Standing(one, view) for one in some] for name, some in self._variants.items()
-        }
-        after = Floor.of(view, self._after[::step], self._usage)
-        bound = Binding(after, Floor.of(view, self._during, self._usage), empty)
-        return Played(bound, waves, bound.bind_all(waves))
-
-
-class Played(NamedTuple):
-    """Where pods were bound when they came in ``waves``, and who was ``left`` without a node."""
-
-    binding: Binding
-    waves: list[list[Pod]]
-    left: list[Pod]
-
-
 class Order(NamedTuple):
     """Who goes ``first``, how that plays out, and who may stay Pending all the same."""
 
@@ -117,38 +60,62 @@ class Order(NamedTuple):
 def of_command(look: Look, going: Sequence[str], *, is_by_size: bool) -> tuple[Precedence, ...]:
     """Return who goes first when these nodes are drained now, with all replacements up."""
     view = look.view
-    moved = [pod for name in going for pod in view.pods_on(name) if is_moved(pod)]
+    moved = [pod.key for name in going for pod in view.pods_on(name) if is_moved(pod)]
     if attempts_for(view, len(moved)) == 1 or look.simulation is None:
         return ()
     tainted = {node.name for node in view.sorted(kinds.NODES) if node.is_going_soon}
-    return best_order(Rehearsal(look, going, tainted, Usage()), moved, is_by_size=is_by_size).first
+    rehearsal = Rehearsal(look, going, tainted, look.usage, is_by_size=is_by_size)
+    return best_order(rehearsal, moved).first
+
+
+def of_plan(
+    look: Look,
+    going: Sequence[str],
+    plan: Plan,
+    tainted: Container[str] = (),
+    *,
+    is_by_size: bool = False,
+    is_of_each_type: bool = False,
+) -> Played | None:
+    """Play a command's drain in the best order that is found.
+
+    None when it is off, above ``binding.NODES_MAX`` nodes, when the look has rehearsed enough or
+    takes nodes for gone. ``is_of_each_type``: a replacement takes only what all its types take.
+    """
+    nodes = len(look.view.all(kinds.NODES))
+    cost = nodes * (len(plan.placements) + SETUP_PODS)
+    is_wanted = look.view.settings.rehearsal and plan.placements and not look.gone
+    if not is_wanted or nodes > binding.NODES_MAX or cost > look.scores_left or not look.simulation:
+        return None
+    coming = replacements(look.simulation, plan, is_of_each_type=is_of_each_type)
+    rehearsal = Rehearsal(look, going, tainted, look.usage, coming, is_by_size=is_by_size)
+    played = best_order(rehearsal, plan.placements, Search.IF_STRANDED).played
+    look.scores_left -= cost * rehearsal.plays
+    return played
 
 
 def best_order(
     rehearsal: Rehearsal,
-    moved: Collection[Pod],
-    *,
-    is_by_size: bool,
+    moved: Collection[Key],
     search: Search = Search.IF_AT_RISK,
 ) -> Order:
     """Return the order that strands the fewest pods; of equals, the one that was tried first."""
-    view, is_by_size = rehearsal.view, is_by_size and not rehearsal.is_hurried
+    view, is_by_size = rehearsal.view, rehearsal.is_by_size
     is_fixed = search is Search.NEVER or rehearsal.is_hurried
     attempts = 1 if is_fixed else attempts_for(view, len(moved))
-    keys = [pod.key for pod in moved]
     # Chance decides between equal nodes, and between pods that are evicted together.
     is_small = attempts > 1 and len(view.all(kinds.NODES)) <= binding.NODES_MAX
     first: tuple[Precedence, ...] = ()
     tried: list[Order] = []
     while len(tried) < attempts:
-        waves = waves_of(view, rehearsal.going, keys, is_by_size=is_by_size, first=first)
-        played = rehearsal.play(waves)
+        waves = partial(waves_of, view, rehearsal.going, moved, is_by_size=is_by_size, first=first)
+        played = rehearsal.play(waves())
         if search is Search.IF_STRANDED and not played.left:
             return Order(first, played, ())
         left = {pod.key: pod for pod in played.left}
         if is_small:
-            other = [reversed_wave(one, is_by_size=is_by_size) for one in waves]
-            left |= {pod.key: pod for pod in rehearsal.play(other, is_reversed=True).left}
+            other = rehearsal.play(waves(is_reversed=True), is_reversed=True)
+            left |= {pod.key: pod for pod in other.left}
         tried.append(Order(first, played, tuple(left.values())))
         first = _promoted(first, tried[-1].stranded)
         if any(first == one.first for one in tried):
@@ -179,41 +146,3 @@ def _promoted(first: tuple[Precedence, ...], stranded: Sequence[Pod]) -> tuple[P
     turns = sorted({one.turn for one in others})
     later = (replace(one, turn=turns.index(one.turn) + 1) for one in others)
     return (*(ahead[uid] for uid in sorted(ahead)), *later)
-
-
-def _is_hurried(look: Look, name: str) -> bool:
-    view, node = look.view, look.view.node(name)
-    if node is None:
-        return False
-    deleted = with_meta(node, deletion_timestamp=look.moment.wall)
-    left_s = drain.deadline_of(deleted, view.settings.drain_deadline_s).length_s
-    return drain.is_hurried(view, view.pods_on(name), left_s)
-
-
-def _during_drain(place: Place, going: Container[str], tainted: Container[str]) -> Place:
-    if not place.is_up and any(not pod.node_name for pod in place.pods):
-        # Room that is kept for pending pods counts for no spread and no affinity yet.
-        place = replace(place, pods=tuple(pod for pod in place.pods if pod.node_name))
-    if place.name in going:
-        return replace(place, is_cordoned=True, taints=(*place.taints, taint.CORDON))
-    is_tainted = place.name in tainted
-    return replace(place, taints=(*place.taints, taint.GOING_SOON)) if is_tainted else place
-
-
-def _schedulable(view: View, place: Place, launched: Container[str]) -> Place:
-    """As the scheduler sees it: a Ready node takes pods before it is initialized, and no room is
-    kept for DaemonSet pods that are missing.
-    """
-    node = view.node(place.name)
-    if node is None or place.name in launched:
-        return place
-    if not place.is_initialized and node.is_ready and not node.is_deleting:
-        as_it_is = made_of(Sources(node, None, ()), ()).place
-        place = replace(
-            place,
-            is_going=False,
-            labels=as_it_is.labels,
-            allocatable=as_it_is.allocatable if place.allocatable else {},
-            taints=node.spec.taints,
-        )
-    return replace(place, reserved={}) if place.reserved else place

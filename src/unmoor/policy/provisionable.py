@@ -56,7 +56,7 @@ def find(view: View, moment: Moment) -> Wanting:
         if not why:
             pending.append(pod)
         elif pod.is_unschedulable:
-            verdicts.append(_left_out(pod, why))
+            verdicts.append(left_out(pod, why))
     return Wanting(tuple(pending), leaving(view, moment), tuple(verdicts))
 
 
@@ -153,7 +153,8 @@ def hindrance(pod: Pod) -> str:
     return ""
 
 
-def _left_out(pod: Pod, why: str) -> Verdict:
+def left_out(pod: Pod, why: str) -> Verdict:
+    """Say that no node is made for a pod."""
     return Verdict(
         subject=ref_of(pod),
         method=Method.PROVISIONING,

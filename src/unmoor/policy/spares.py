@@ -18,9 +18,9 @@ from unmoor.model import resources
 from unmoor.model.base import Key
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
-from unmoor.policy import on_order, stranding
+from unmoor.policy import on_order, precedence, rehearsal
 from unmoor.policy.look import Look
-from unmoor.policy.precedence import Played
+from unmoor.policy.rehearsal import Played
 from unmoor.policy.simulation import Outcome
 
 ROUNDS = 2
@@ -34,7 +34,7 @@ def added(look: Look, going: Sequence[str], outcome: Outcome, tainted: Container
     that will bear the steering taint.
     """
     plan = outcome.plan
-    played = stranding.rehearsed(look, going, plan, tainted, is_of_each_type=True)
+    played = precedence.of_plan(look, going, plan, tainted, is_of_each_type=True)
     for _ in range(ROUNDS):
         if (
             played is None
@@ -42,7 +42,7 @@ def added(look: Look, going: Sequence[str], outcome: Outcome, tainted: Container
             or (more := _widened(look, going, plan, played)) is None
         ):
             break
-        plan, played = more, stranding.rehearsed(look, going, more, tainted, is_of_each_type=True)
+        plan, played = more, precedence.of_plan(look, going, more, tainted, is_of_each_type=True)
         if played is not None and not played.left:
             return Outcome(_placed(look, plan, played))
     return outcome
@@ -52,12 +52,7 @@ def _widened(look: Look, going: Sequence[str], plan: Plan, played: Played) -> Pl
     """With what provisioning would order once the other pods are bound."""
     simulation = look.simulation
     assert simulation is not None, "it was rehearsed"
-    places = (*simulation.scene.places, *(stranding.expected(simulation, m) for m in plan.machines))
-    bound = [pod for wave in played.waves for pod in wave if pod.key in played.binding.placements]
-    then = simulation.with_places(
-        stranding.with_bound(one, bound, played.binding) for one in places
-    )
-    rest = then.without(going)
+    rest = rehearsal.once_bound(simulation, plan, played.binding).without(going)
     more = (replace(m, name=name_of(at)) for at, m in enumerate(rest.machines, len(plan.machines)))
     machines = (*plan.machines, *more)
     if not (rest.is_possible and rest.machines) or on_order.over_limits(look.view, going, machines):
@@ -67,7 +62,7 @@ def _widened(look: Look, going: Sequence[str], plan: Plan, played: Played) -> Pl
 
 def _placed(look: Look, plan: Plan, played: Played) -> Plan:
     """With the pods where they were bound, and without a machine that got none."""
-    planned = {stranding.expected_name(one): one.name for one in plan.machines}
+    planned = {rehearsal.expected_name(one): one.name for one in plan.machines}
     placements = {pod: planned.get(to, to) for pod, to in played.binding.placements.items()}
     machines = (
         _for_pods(look, one, pods)
@@ -81,7 +76,7 @@ def _for_pods(look: Look, machine: NewMachine, pods: tuple[Key, ...]) -> NewMach
     """The rehearsal holds only for the zone and the capacity type that it assumed."""
     simulation = look.simulation
     assert simulation is not None, "it was rehearsed"
-    labels = stranding.expected(simulation, machine).labels
+    labels = rehearsal.expected(simulation, machine).labels
     pinned = Requirements.from_labels({key: labels[key] for key in OF_OFFERINGS})
     wanted = machine.requirements.intersection(pinned)
     old, new = (

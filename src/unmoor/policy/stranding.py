@@ -12,32 +12,28 @@ Must not: know any method.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import NewMachine, Plan
-from unmoor.engine.pricing import expected_of
 from unmoor.engine.scene import Place
-from unmoor.engine.scheduler.floor import Floor, Usage
+from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import musts_of
 from unmoor.engine.selection import Selection, term_of
-from unmoor.engine.sites import given_value
-from unmoor.model import kinds, names, taint
+from unmoor.model import kinds
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import PodAffinityTerm
 from unmoor.model.snapshot import View
-from unmoor.policy import drain, provisionable
-from unmoor.policy.binding import NODES_MAX, Binding, waves_of
+from unmoor.policy import drain, precedence, provisionable
+from unmoor.policy.binding import NODES_MAX, Binding, has_new_claim, waves_of
 from unmoor.policy.look import Look
-from unmoor.policy.precedence import Coming, Played, Rehearsal, Search, best_order
+from unmoor.policy.precedence import Search
+from unmoor.policy.rehearsal import Played, Rehearsal, cordoned, expected, once_bound, replacements
 from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.simulation import Simulation
 from unmoor.policy.verdict import Reason
 
-SETUP_PODS = 10
-"""To set a rehearsal up takes as long as to bind so many pods."""
 _EVICTED = "evicted pods"
 """The name of a place that no node can have."""
 
@@ -54,64 +50,31 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
     is_small = len(view.all(kinds.NODES)) <= NODES_MAX
     if is_small and (why := _displaced(look, simulation, removal, moved)):
         return Refused(Reason.NO_PLACE, why)
-    going, why = [one.node.name for one in removal.nodes], ""
-    if any(map(_required, moved)):
-        waves = waves_of(view, going, removal.plan.placements, is_by_size=is_for_price)
-        why = _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave])
-        if is_small and not why:
-            why = _separated(view, simulation, removal, waves, is_for_price=is_for_price)
-    if not why and is_for_price:
-        why = _crowded_out(rehearsed(look, going, removal.plan, is_by_size=True))
+    going, plan = [one.node.name for one in removal.nodes], removal.plan
+    has_peers = any(map(_required, moved))
+    if has_peers:
+        waves = waves_of(view, going, plan.placements, is_by_size=is_for_price)
+        if why := _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave]):
+            return Refused(Reason.NO_PLACE, why)
+    if not (is_small and (has_peers or is_for_price)):
+        return None
+    played, why = precedence.of_plan(look, going, plan, is_by_size=is_for_price), ""
+    if has_peers:
+        usual = played or _as_usual(look, simulation, removal, is_by_size=is_for_price)
+        why = _separated(simulation, removal, usual, is_for_price=is_for_price)
+    if played and is_for_price:
+        why = why or _crowded_out(played) or _tied_down(played)
     return Refused(Reason.NO_PLACE, why) if why else None
 
 
-def rehearsed(
-    look: Look,
-    going: Sequence[str],
-    plan: Plan,
-    tainted: Container[str] = (),
-    *,
-    is_by_size: bool = False,
-    is_of_each_type: bool = False,
-) -> Played | None:
-    """Play a command's drain in the best order that is found.
-
-    None when it is off, above ``NODES_MAX`` nodes, when the look has rehearsed enough or takes
-    nodes for gone. ``is_of_each_type``: a replacement gets a pod only if all of its types take it.
-    """
-    view, simulation = look.view, look.simulation if look.view.settings.rehearsal else None
-    moved, nodes = (
-        [view.all(kinds.PODS)[key] for key in plan.placements],
-        len(view.all(kinds.NODES)),
-    )
-    cost = nodes * (len(moved) + SETUP_PODS)
-    if (
-        simulation is None
-        or not moved
-        or look.gone
-        or nodes > NODES_MAX
-        or cost > look.rehearsals_left
-    ):
-        return None
-    variants = {
-        expected_name(one): _variants(
-            simulation, one, one.instance_types if is_of_each_type else ()
-        )
-        for one in plan.machines
-    }
-    rehearsal = Rehearsal(look, going, tainted, Usage(), Coming(variants=variants))
-    order = best_order(rehearsal, moved, is_by_size=is_by_size, search=Search.IF_STRANDED)
-    look.rehearsals_left -= cost * rehearsal.plays
-    return order.played
+def _as_usual(look: Look, simulation: Simulation, removal: Removal, *, is_by_size: bool) -> Played:
+    going, coming = [one.node.name for one in removal.nodes], replacements(simulation, removal.plan)
+    rehearsal = Rehearsal(look, going, (), look.usage, coming, is_by_size=is_by_size)
+    return precedence.best_order(rehearsal, removal.plan.placements, Search.NEVER).played
 
 
-def _variants(simulation: Simulation, new: NewMachine, types: Iterable[str]) -> list[Place]:
-    each = (replace(new, instance_types=(name,)) for name in types)
-    return [expected(simulation, one) for one in (new, *each)]
-
-
-def _crowded_out(played: Played | None) -> str:
-    if played is None or not played.left:
+def _crowded_out(played: Played) -> str:
+    if not played.left:
         return ""
     return (
         f"pod {'/'.join(played.left[0].key)} would stay Pending: all pods fit if they are packed, "
@@ -121,33 +84,39 @@ def _crowded_out(played: Played | None) -> str:
     )
 
 
+def _tied_down(played: Played) -> str:
+    """A volume is made where the scheduler means to bind its pod, also on a node that goes."""
+    for pod in filter(has_new_claim, played.binding.returned):
+        return (
+            f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so "
+            "kube-scheduler is expected to have its new ephemeral volume made for a node that "
+            "goes; remove its toleration of node.kubernetes.io/unschedulable"
+        )
+    return ""
+
+
 def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
     """Pending pods that the cordon or the eviction lets in are ahead in the scheduler's queue."""
     view = look.view
     rivals = _rivals(look, simulation, moved)
     if not rivals:
         return ""
-    going, usage = [one.node.name for one in removal.nodes], Usage()
+    going, usage = [one.node.name for one in removal.nodes], look.usage
     places = [
         *simulation.scene.places,
         *(expected(simulation, one) for one in removal.plan.machines),
     ]
     staying = [one for one in places if one.name not in going]
-    cordoned = [
-        replace(one, is_cordoned=True, taints=(*one.taints, taint.CORDON))
-        for one in places
-        if one.name in going
-    ]
+    closed = [cordoned(one) for one in places if one.name in going]
     # A sibling that takes the place after the eviction leaves its workload as it was.
     owners = [pod.metadata.controller for pod in moved if not pod.is_naked]
     strangers = [pod for pod in rivals if pod.metadata.controller not in owners]
-    for nodes, pods in (([*staying, *cordoned], rivals), (staying, strangers)):
+    for nodes, pods in (([*staying, *closed], rivals), (staying, strangers)):
         binding = Binding(Floor.of(view, nodes, usage), Floor.of(view, nodes, usage), {})
         binding.bind_all([pods])
         if not (bound := [pod for pod in pods if pod.key in binding.placements]):
             continue
-        then = simulation.with_places(with_bound(one, bound, binding) for one in places)
-        if refused := then.without(going).refused:
+        if refused := once_bound(simulation, removal.plan, binding).without(going).refused:
             return (
                 f"pod {'/'.join(min(refused))} would stay Pending: pod {'/'.join(bound[0].key)}, "
                 "which podAntiAffinity or topology spread keeps Pending now, would be bound first "
@@ -258,24 +227,15 @@ def _refused(
 
 
 def _separated(
-    view: View,
-    simulation: Simulation,
-    removal: Removal,
-    waves: list[list[Pod]],
-    *,
-    is_for_price: bool,
+    simulation: Simulation, removal: Removal, played: Played, *, is_for_price: bool
 ) -> str:
-    going, usage = [one.node.name for one in removal.nodes], Usage()
-    new = [expected(simulation, one) for one in removal.plan.machines]
-    places = [*simulation.scene.places, *new]
-    after = Floor.of(view, (one for one in places if one.name not in going), usage)
-    binding = Binding(after, Floor.of(view, places, usage), {})
-    left = [pod for pod in binding.bind_all(waves) if _required(pod)]
-    bound = [pod for wave in waves for pod in wave if pod.key in binding.placements]
+    view, binding = simulation.scene.view, played.binding
+    left = [pod for pod in played.left if _required(pod)]
+    bound = [pod for wave in played.waves for pod in wave if pod.key in binding.placements]
     stranded = [pod for pod in left if is_for_price and _peers(view, pod, bound)]
     if left and not stranded:
-        then = (with_bound(one, bound, binding) for one in places)
-        refused = simulation.with_places(then).without(going).refused
+        then = once_bound(simulation, removal.plan, binding)
+        refused = then.without([one.node.name for one in removal.nodes]).refused
         stranded = [pod for pod in left if pod.key in refused]
     if not stranded:
         return ""
@@ -303,36 +263,3 @@ def _peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
     """Those of the others that a required affinity term of the pod selects."""
     selections = (term_of(pod, one, view).selection for one in _required(pod))
     return [one.key for each in selections for one in others if one is not pod and each.has(one)]
-
-
-def expected_name(new: NewMachine) -> str:
-    """Name a replacement as a place: a later simulation numbers its own machines from 0 again."""
-    return f"expected {new.name}"
-
-
-def expected(simulation: Simulation, new: NewMachine) -> Place:
-    """Return the empty replacement, as the offering that a cloud would pick."""
-    template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
-    types = {**simulation.types, **{one.name: one for one in template.types}}
-    choice = expected_of((types[one] for one in new.instance_types), new.requirements)
-    name = expected_name(new)
-    labels = {
-        **{one.key: value for one in new.requirements if (value := given_value(one))},
-        **new.requirements.labels(),
-        **choice.labels_on(name),
-    }
-    return Place(
-        name=name,
-        labels=names.with_aliases(labels),
-        taints=template.taints,
-        allocatable=choice.type.allocatable,
-        reserved=template.daemons,
-        held=template.held,
-    )
-
-
-def with_bound(place: Place, bound: Sequence[Pod], binding: Binding) -> Place:
-    """Return the place once these pods have left their nodes for those of the binding."""
-    staying = (pod for pod in place.pods if pod.key not in binding.placements)
-    coming = (pod for pod in bound if binding.placements[pod.key] == place.name)
-    return replace(place, pods=(*staying, *coming))

@@ -48,6 +48,7 @@ from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment
+from unmoor.policy import eviction_order
 from unmoor.runtime.reconciler import ONE, Reconciler, StepFunction, Wake, Where, either
 from unmoor.runtime.shutdown_rows import SHUTDOWN_ROWS
 
@@ -63,6 +64,16 @@ def deleted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str
 def deleted_node_of_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
     """The node that a pod is on, or was on, when that node is being deleted."""
     return _deleted(view, {pod.spec.node_name for pod in (old, new) if pod is not None})
+
+
+def later_nodes_of_command(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """When a pod begins to terminate, the nodes whose pods may have waited for that."""
+    if old is None or new is None or old.is_deleting or not new.is_deleting:
+        return ()
+    node = view.node(new.node_name)
+    order = eviction_order.nodes_in_order(view, node) if node is not None else []
+    later = order[order.index(new.node_name) + 1 :] if new.node_name in order else ()
+    return _deleted(view, set(later))
 
 
 def deleted_nodes_of_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
@@ -271,6 +282,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         wakes=(
             Wake("Node", deleted_node),
             Wake("Pod", deleted_node_of_pod, at_start=False),
+            Wake("Pod", later_nodes_of_command, at_start=False),
             Wake("Machine", deleted_nodes_of_machine),
             Wake("VolumeAttachment", deleted_node_of_volume),
         ),

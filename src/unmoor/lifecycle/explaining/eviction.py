@@ -14,7 +14,7 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.model.wording import counted, joined
-from unmoor.policy import drain, largest_first, pods
+from unmoor.policy import drain, eviction_order, pods
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Reason
 
@@ -58,8 +58,8 @@ def _waits(look: Look, node: Node) -> Iterator[Gate]:
         joined("/".join(pod.key) for pod in plan.waiting) or "none",
         until=deadline.at if plan.waiting else None,
     )
-    is_hurried = drain.is_hurried(view, view.pods_on(node.name), deadline.left_s(look.moment.wall))
-    if not is_hurried and (ahead := largest_first.in_turn(view, node, plan, look.moment).behind):
+    left_s = deadline.left_s(look.moment.wall)
+    if ahead := eviction_order.in_turn(view, node, plan, look.moment, left_s).behind:
         yield Gate("order", Result.REFUSE, drain_report.about_precedence(ahead))
     for pod in plan.waiting:
         if pod.is_deleting:

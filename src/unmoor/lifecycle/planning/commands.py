@@ -15,7 +15,7 @@ from unmoor.lifecycle.planning import document
 from unmoor.lifecycle.planning.document import BudgetUse, Move, Risk, RiskKind
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources
-from unmoor.model.base import Key, key_of, with_meta
+from unmoor.model.base import Key, key_of
 from unmoor.model.duration import format_duration
 from unmoor.model.money import HOURS_PER_MONTH
 from unmoor.model.node import Node
@@ -163,8 +163,7 @@ def _duration_s(
 
 def _grace_s(world: Projection, node: Node, pod: Pod) -> float:
     """The pod's grace, or what the deadline of a drain that begins now leaves of it."""
-    deleted = with_meta(node, deletion_timestamp=world.moment.wall)
-    deadline_s = drain.deadline_of(deleted, world.settings.drain_deadline_s).length_s
+    deadline_s = drain.allowed_s(world, node, world.moment)
     return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
 
 

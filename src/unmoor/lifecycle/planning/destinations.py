@@ -28,6 +28,7 @@ from unmoor.policy import methods, precedence, steering
 from unmoor.policy.binding import Binding
 from unmoor.policy.command import Command
 from unmoor.policy.look import Look
+from unmoor.policy.rehearsal import Coming, Played, Rehearsal
 from unmoor.policy.simulation import Simulation
 
 
@@ -63,13 +64,13 @@ class Destinations:
             for one in command.replacements
         }
         going = [one.name for one in command.nodes]
-        coming = precedence.Coming(world.launched, variants)
-        rehearsal = precedence.Rehearsal(look, going, self._tainted, self._usage, coming)
-        rows = methods.rows({command.method})
+        rows, coming = methods.rows({command.method}), Coming(world.launched, variants)
         is_by_size = any(row.is_for_price for row in rows)
-        moved = [look.view.all(kinds.PODS)[key] for key in command.plan.placements]
+        rehearsal = Rehearsal(
+            look, going, self._tainted, self._usage, coming, is_by_size=is_by_size
+        )
         search = precedence.Search.IF_AT_RISK if rows else precedence.Search.NEVER
-        order = precedence.best_order(rehearsal, moved, is_by_size=is_by_size, search=search)
+        order = precedence.best_order(rehearsal, command.plan.placements, search)
         self.stranded, self.first = frozenset(pod.key for pod in order.stranded), order.first
         if (binding := _complete(rehearsal, order.played)) is None:
             return command
@@ -91,14 +92,19 @@ class Destinations:
         self._tainted = {node.name for node in steering.soon(world, written, world.moment)}
 
 
-def _complete(rehearsal: precedence.Rehearsal, played: precedence.Played) -> Binding | None:
-    """A node for every pod, if need be in an order that no drain has; None when none is found."""
+def _complete(rehearsal: Rehearsal, played: Played) -> Binding | None:
+    """A node for every pod, if need be in an order that no drain has; None when none is found.
+
+    Each move is legal without the drained nodes too, so that it can be checked on its own.
+    """
+    if not played.binding.is_legal_after:
+        played = rehearsal.play(played.waves, is_strict=True)
     for _ in range(1, precedence.attempts_for(rehearsal.view, sum(map(len, played.waves)))):
         if not played.left:
             break
         keys = {pod.key for pod in played.left}
         others = ([pod for pod in wave if pod.key not in keys] for wave in played.waves)
-        played = rehearsal.play([played.left, *others])
+        played = rehearsal.play([played.left, *others], is_strict=True)
     return None if played.left else played.binding
 
 

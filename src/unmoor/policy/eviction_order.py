@@ -5,13 +5,14 @@ free everywhere and nowhere much. A large pod that comes late finds no place the
 have had one. So a consolidation asks the large ones first, on all of its nodes, and smaller ones
 when those have a node: sizes by halves, so that there are few turns. Nobody waits for a larger pod
 that a budget holds, that fits nowhere, or that takes long; after a while nobody waits at all.
+Equal pods are asked node by node, which is the order that was rehearsed (``binding.waves_of``).
 
 Before them, in any method, come the owners with precedence (``precedence``). Their pods are waited
 for even while a budget holds them, but not once one of them fits nowhere.
 
 What is simulated before a set of nodes is chosen has the same order (``engine.bulk.spreading``).
 
-Must not: ask anybody (``lifecycle.eviction``), or be asked when a deadline is near.
+Must not: ask anybody (``lifecycle.eviction``).
 """
 
 from __future__ import annotations
@@ -22,50 +23,79 @@ from math import inf
 import msgspec
 
 from unmoor.engine.requests import Requests
-from unmoor.model.disruption import Disruption, DisruptionPhase, Precedence
+from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
 from unmoor.model.kinds import STATEFUL_SETS
 from unmoor.model.moment import FIRST, Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked
+from unmoor.model.observation import Asked, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy import methods, settling
-from unmoor.policy.binding import size_of, turns_of
+from unmoor.policy import drain, methods, settling
+from unmoor.policy.binding import NODES_IN_ORDER_MAX, has_new_claim, size_of, turns_of
 from unmoor.policy.drain import Plan, tier_of
+from unmoor.policy.pods import may_return
 
 LIMIT_S = 60.0
 """So long after its nodes were let go, a command's pods are asked in any order, unless some
 have precedence: then it is as long as moved pods are waited for."""
 
 
-def in_turn(view: View, node: Node, plan: Plan, moment: Moment) -> Plan:
-    """Return the plan of a node's drain without those whose turn has not come in its command."""
+def in_turn(view: View, node: Node, plan: Plan, moment: Moment, left_s: float | None) -> Plan:
+    """Return the plan of a node's drain without those whose turn has not come in its command.
+
+    ``left_s``: until the drain's deadline; when that is near, nobody waits.
+    """
     command = view.disruption(node.disruption)
     if command is None or not plan.turn or not _is_on(view, command, moment):
+        return plan
+    if drain.is_hurried(view, view.pods_on(node.name), left_s):
         return plan
     ahead, turn_of = _ahead(view, command, moment), turns_of(command.status.evict_first)
     now = inf if ahead is None else ahead.turn
     due = [pod for pod in plan.turn if turn_of(pod) <= now]
     behind = ahead if len(due) < len(plan.turn) else None
     if _is_by_size(command) and (workloads := [pod for pod in due if not tier_of(pod)]):
-        awaited = (pod for pod in _awaited(view, command) if turn_of(pod) <= now)
-        early = {pod.uid for pod in _largest(workloads, awaited)}
+        awaited = (pod for pod in _awaited(view, command, moment) if turn_of(pod) <= now)
+        before = (pod for pod in _on_earlier_nodes(view, command, node) if turn_of(pod) <= now)
+        is_gap = any(_is_between_pods(view, one) for one in command.moved)
+        early = set() if is_gap else {pod.uid for pod in _largest(workloads, awaited, before)}
         due = [pod for pod in due if pod.uid in early or tier_of(pod)]
     # R19, over all nodes of the command.
-    if any(map(tier_of, due)) and any(p.node_name != node.name for p in _awaited(view, command)):
+    elsewhere = (pod.node_name != node.name for pod in _awaited(view, command, moment))
+    if any(map(tier_of, due)) and any(elsewhere):
         due = [pod for pod in due if not tier_of(pod)]
     return msgspec.structs.replace(plan, turn=tuple(due), behind=behind)
 
 
-def _largest(due: list[Pod], awaited: Iterable[Pod]) -> list[Pod]:
+def _largest(due: list[Pod], awaited: Iterable[Pod], before: Iterable[Pod]) -> list[Pod]:
+    """Those that are no smaller than any ``awaited`` pod, and not as large as one ``before``."""
     known = Requests()
     sizes = {pod.uid: size_of(pod, known) for pod in due}
     least, largest = 0, max(sizes.values())
     for pod in awaited:
         least = max(least, size_of(pod, known))
         if least > largest:
-            break
-    return [pod for pod in due if sizes[pod.uid] >= least]
+            return []
+    taken = {size_of(pod, known) for pod in before}
+    return [pod for pod in due if sizes[pod.uid] >= least and sizes[pod.uid] not in taken]
+
+
+def nodes_in_order(view: View, node: Node) -> list[str]:
+    """Return the nodes of a node's command if they take turns with equal pods, else none."""
+    command = view.disruption(node.disruption)
+    if command is None or len(command.nodes) > NODES_IN_ORDER_MAX or not _is_by_size(command):
+        return []
+    return [one.name for one in command.nodes]
+
+
+def _on_earlier_nodes(view: View, command: Disruption, node: Node) -> Iterator[Pod]:
+    """The pods that could be evicted now from the nodes that come before this one."""
+    order = nodes_in_order(view, node)
+    earlier = order[: order.index(node.name)] if node.name in order else ()
+    going = (one for one in view.nodes_in(command.name) if one.is_deleting and one.name in earlier)
+    for pod in (pod for one in going for pod in view.pods_on(one.name)):
+        if _is_workload(pod) and not (pod.is_deleting or may_return(pod) or _is_held(view, pod)):
+            yield pod
 
 
 def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
@@ -98,14 +128,9 @@ def _ahead(view: View, command: Disruption, moment: Moment) -> Precedence | None
 
 
 def _is_moving(view: View, command: Disruption, owner: Precedence, moment: Moment) -> bool:
-    began, going = command.metadata.creation_timestamp, {one.name for one in command.nodes}
+    going = {one.name for one in command.nodes}
     pods = [pod for pod in view.pods_of(owner.uid) if not (pod.is_deleting or pod.is_terminal)]
-    coming = [
-        pod
-        for pod in pods
-        if not (pod.node_name or pod.is_gated)
-        and (pod.metadata.creation_timestamp or FIRST) >= (began or FIRST)
-    ]
+    coming = [pod for pod in pods if not (pod.node_name or pod.is_gated) and _is_new(pod, command)]
     # A new pod is refused for a moment while its claim is made, or its predecessor terminates.
     retry_s = view.settings.cadence.scheduler_retry_s
     refused = (pod.metadata.creation_timestamp for pod in coming if pod.is_unschedulable)
@@ -124,35 +149,58 @@ def _lacks_successor(view: View, command: Disruption, owner: Precedence) -> bool
     return is_short and (is_leaving or owner.kind == STATEFUL_SETS.kind)
 
 
-def _awaited(view: View, command: Disruption) -> Iterator[Pod]:
+def _awaited(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
     """Those who come before others: without a node yet, or still to be asked."""
-    owners = {one.uid: one.ready for one in command.spec.moved}
+    owners = {one.uid: one for one in command.spec.moved}
     for pod in view.pods_without_node():
-        if _owner_of(pod) in owners and _is_on_its_way(pod):
+        if _owner_of(pod) in owners and _is_on_its_way(view, pod, moment):
             yield pod
     lacks: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
-        for pod in view.pods_on(node.name) if node.is_deleting else ():
-            if pod.is_of_its_node or pod.is_terminal or tier_of(pod):
-                continue
+        for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
             owner = _owner_of(pod)
             if pod.is_deleting and owner not in lacks:
-                lacks[owner] = _has_too_few(view.pods_of(owner), owners.get(owner, 0))
+                lacks[owner] = owner in owners and _is_to_come(view, command, owners[owner])
             is_awaited = lacks[owner] if pod.is_deleting else not _is_refused(view, pod)
             if is_awaited:
                 yield pod
 
 
-def _is_on_its_way(pod: Pod) -> bool:
-    return not (pod.is_deleting or pod.is_gated or pod.is_unschedulable)
+def _is_workload(pod: Pod) -> bool:
+    """It is not critical, and gets a successor."""
+    return not (pod.is_of_its_node or pod.is_terminal or pod.is_naked or tier_of(pod))
 
 
-def _has_too_few(pods: Iterable[Pod], wanted: int) -> bool:
-    """A pod that comes is not there yet; one that fits nowhere is not waited for."""
-    there = sum(
-        not pod.is_deleting and (bool(pod.node_name) or pod.is_unschedulable) for pod in pods
-    )
-    return there < wanted
+def _is_on_its_way(view: View, pod: Pod, moment: Moment) -> bool:
+    if pod.is_deleting or pod.is_gated:
+        return False
+    if not pod.is_unschedulable:
+        return True
+    # The scheduler refuses it until its claim is made.
+    retry_s = view.settings.cadence.scheduler_retry_s
+    return has_new_claim(pod) and moment.is_recent(pod.metadata.creation_timestamp, retry_s)
+
+
+def _is_to_come(view: View, command: Disruption, owner: MovedOwner) -> bool:
+    """The successor of a terminating pod is not made yet. One that fits nowhere counts as made."""
+    if owner.kind == STATEFUL_SETS.kind:
+        return settling.wanted_by(view, owner) > 0
+    pods = (pod for pod in view.pods_of(owner.uid) if not pod.is_deleting)
+    there = (pod.node_name or (pod.is_unschedulable and _is_new(pod, command)) for pod in pods)
+    return sum(map(bool, there)) < owner.ready
+
+
+def _is_between_pods(view: View, owner: MovedOwner) -> bool:
+    """A StatefulSet's pod is gone, and nothing keeps it from making the next."""
+    if owner.kind != STATEFUL_SETS.kind:
+        return False
+    pods = view.pods_of(owner.uid)
+    return len(pods) < settling.wanted_by(view, owner) and all(pod.is_ready for pod in pods)
+
+
+def _is_new(pod: Pod, command: Disruption) -> bool:
+    born, began = (one.metadata.creation_timestamp or FIRST for one in (pod, command))
+    return born >= began
 
 
 def _owner_of(pod: Pod) -> str:
@@ -163,3 +211,13 @@ def _owner_of(pod: Pod) -> str:
 def _is_refused(view: View, pod: Pod) -> bool:
     answer = view.answer(Asked.EVICTION, pod.uid)
     return answer is not None and answer.problem is not None
+
+
+def _is_held(view: View, pod: Pod) -> bool:
+    """It was refused, and not by a budget that would let it go by now."""
+    answer = view.answer(Asked.EVICTION, pod.uid)
+    if answer is None or answer.problem is None:
+        return False
+    budgets = drain.budgets_over(view, pod)
+    is_by_budget = bool(budgets) and answer.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    return not is_by_budget or drain.is_held(pod, budgets)

@@ -13,17 +13,20 @@ from unmoor.lifecycle import drain_report
 from unmoor.lifecycle.explaining import eviction
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
+from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.node import Node
 from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
 from unmoor.model.pod import Pod
+from unmoor.model.selector import LabelSelector
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.model.workload import ReplicaSet, StatefulSet
-from unmoor.policy import largest_first
-from unmoor.policy.binding import size_of
+from unmoor.policy import eviction_order
+from unmoor.policy.binding import NODES_IN_ORDER_MAX, size_of
 from unmoor.policy.drain import Plan
 from unmoor.policy.look import Look
 from unmoor.policy.verdict import Method
+from unmoor.runtime.reconcilers import later_nodes_of_command
 
 BIG = pod("big-1", "a", cpu="4")
 SMALL = pod("small-1", "b", cpu="100m")
@@ -43,6 +46,14 @@ def command(method: str = "consolidation", **status: Any) -> Disruption:
     return builders.changed(made, spec__moved=moved)
 
 
+def going() -> list[Object]:
+    return [
+        one
+        for name in "ab"
+        for one in node(name, LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
+    ]
+
+
 def whose_turn(
     *objects: Object,
     of: Disruption | None = None,
@@ -51,23 +62,31 @@ def whose_turn(
     **settings: Any,
 ) -> list[str]:
     """Of the pods of node ``b``; ``refused``: the uid of a pod that a budget holds."""
-    nodes = [
-        one
-        for name in "ab"
-        for one in node(name, LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
-    ]
     problem = Problem(ProblemKind.TOO_MANY_REQUESTS, "held")
     answers: dict[tuple[Asked, str], Answer[Any]] = {}
     if refused:
         answers[Asked.EVICTION, refused] = Answer(moment(), problem=problem)
     view = View.of(
-        *nodes, *objects, of or command(), settings=Settings(**settings), answers=answers
+        *going(), *objects, of or command(), settings=Settings(**settings), answers=answers
     )
     there = view.node("b")
     assert there is not None
     turn = view.pods_on("b")
     plan = Plan(waiting=turn, turn=turn)
-    return [one.name for one in largest_first.in_turn(view, there, plan, moment(after_s)).turn]
+    return [
+        one.name for one in eviction_order.in_turn(view, there, plan, moment(after_s), None).turn
+    ]
+
+
+def born(of: Pod, at_s: float = 0.0) -> Pod:
+    return builders.changed(of, metadata__creation_timestamp=at(at_s))
+
+
+def budget(allowed: int) -> PodDisruptionBudget:
+    made = PodDisruptionBudget(metadata=ObjectMeta(name="all", namespace="shop"))
+    return builders.changed(
+        made, spec__selector=LabelSelector(), status__disruptions_allowed=allowed
+    )
 
 
 def leaving(of: Pod) -> Pod:
@@ -93,7 +112,89 @@ def test_it_waits_until_the_large_one_has_a_node_again() -> None:
 
 def test_the_largest_are_asked_together_and_so_are_all_small_ones() -> None:
     assert whose_turn(BIG, pod("other-1", "b", cpu="5"), SMALL) == ["other-1"]
-    assert whose_turn(pod("tiny-1", "a", cpu="400m"), SMALL) == ["small-1"]
+    assert whose_turn(pod("tiny-1", "b", cpu="400m"), SMALL) == ["small-1", "tiny-1"]
+
+
+EQUAL = pod("big-1", "a", cpu="400m")
+
+
+@pytest.mark.parametrize(
+    ("earlier", "given", "is_held"),
+    [
+        pytest.param([EQUAL], {}, True, id="not asked yet"),
+        pytest.param([leaving(EQUAL)], {}, False, id="terminating"),
+        pytest.param([EQUAL], {"refused": EQUAL.uid}, False, id="refused by no budget"),
+        pytest.param([EQUAL, budget(0)], {"refused": EQUAL.uid}, False, id="held by a budget"),
+        pytest.param([EQUAL, budget(1)], {"refused": EQUAL.uid}, True, id="its budget recovered"),
+        pytest.param([EQUAL], {"after_s": PATIENCE_S}, False, id="for too long"),
+        pytest.param([pod("big-1", "a", cpu="400m", owners=[])], {}, False, id="naked"),
+        pytest.param(
+            [pod("big-1", "a", cpu="400m", spec={"tolerations": [{"operator": "Exists"}]})],
+            {},
+            False,
+            id="may return",
+        ),
+    ],
+)
+def test_equal_pods_are_asked_node_by_node(
+    earlier: list[Object], given: dict[str, Any], *, is_held: bool
+) -> None:
+    assert whose_turn(*earlier, SMALL, **given) == ([] if is_held else ["small-1"])
+
+
+@pytest.mark.parametrize(("more", "turn"), [(-2, []), (-1, ["small-1"])])
+def test_in_a_large_command_equal_pods_are_asked_at_once(more: int, turn: list[str]) -> None:
+    names = ("a", "b", *map(str, range(NODES_IN_ORDER_MAX + more)))
+    of = builders.changed(command(), spec__nodes=builders.disruption(nodes=names).spec.nodes)
+    assert whose_turn(EQUAL, SMALL, of=of) == turn
+
+
+def test_a_later_node_is_looked_at_when_an_earlier_one_has_asked() -> None:
+    view = View.of(*going(), EQUAL, SMALL, command())
+    assert list(later_nodes_of_command(view, EQUAL, leaving(EQUAL))) == ["b"]
+    assert list(later_nodes_of_command(view, SMALL, leaving(SMALL))) == []
+    assert list(later_nodes_of_command(view, leaving(EQUAL), leaving(EQUAL))) == []
+
+
+def test_a_naked_pod_is_not_waited_for() -> None:
+    assert whose_turn(pod("big-1", "a", cpu="4", owners=[]), SMALL) == ["small-1"]
+
+
+@pytest.mark.parametrize(("after_s", "turn"), [(1, []), (20, ["small-1"])])
+def test_a_pod_that_waits_for_its_new_claim_keeps_its_turn(after_s: float, turn: list[str]) -> None:
+    volumes = [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]
+    waiting = born(pod("big-2", "", cpu="4", spec={"volumes": volumes}))
+    assert whose_turn(leaving(BIG), waiting, SMALL, after_s=after_s) == turn
+
+
+@pytest.mark.parametrize("kind", ["ReplicaSet", "StatefulSet"])
+def test_a_sibling_that_was_pending_before_is_not_taken_for_the_successor(kind: str) -> None:
+    owner, of = as_stateful(2) if kind == "StatefulSet" else (OWNER, command())
+    assert whose_turn(owner, leaving(BIG), pod("big-2", "", cpu="4"), SMALL, of=of) == []
+
+
+@pytest.mark.parametrize(
+    ("replicas", "others", "turn"),
+    [
+        pytest.param(1, [], [], id="about to be made"),
+        pytest.param(0, [], ["small-1"], id="scaled down"),
+        pytest.param(2, [pod("big-0", "c")], ["small-1"], id="waits for a sibling to be ready"),
+    ],
+)
+def test_the_moment_between_two_pods_of_a_stateful_set(
+    replicas: int, others: list[Pod], turn: list[str]
+) -> None:
+    owner, of = as_stateful(replicas)
+    assert whose_turn(owner, *others, SMALL, of=of) == turn
+
+
+def as_stateful(replicas: int) -> tuple[Object, Disruption]:
+    """``big`` as a StatefulSet of two ready pods, and the command."""
+    meta = ObjectMeta(name="big", namespace="shop", uid="uid-ReplicaSet-big")
+    big, small = command().spec.moved
+    moved = (builders.changed(big, kind="StatefulSet", ready=2), small)
+    owner = builders.changed(StatefulSet(metadata=meta), spec__replicas=replicas)
+    return owner, builders.changed(command(), spec__moved=moved)
 
 
 def test_who_may_go_to_some_nodes_only_comes_before_an_equal() -> None:
@@ -118,7 +219,7 @@ def test_nobody_waits(given: dict[str, Any]) -> None:
 
 
 def test_who_fits_nowhere_is_not_waited_for() -> None:
-    homeless = pod("big-2", "", cpu="4")
+    homeless = born(pod("big-2", "", cpu="4"))
     assert homeless.is_unschedulable
     assert whose_turn(leaving(BIG), homeless, SMALL) == ["small-1"]
 
@@ -150,7 +251,7 @@ NEVER_S = Settings().cadence.moved_pods_limit_s
 
 
 def refused_at(born_s: float) -> Pod:
-    return builders.changed(pod("small-2", ""), metadata__creation_timestamp=at(born_s))
+    return born(pod("small-2", ""), born_s)
 
 
 @pytest.mark.parametrize("method", ["drift", "consolidation"])
@@ -212,6 +313,8 @@ def test_a_drain_and_explain_say_who_is_waited_for() -> None:
     [there, *rest] = node("b", LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
     assert isinstance(there, Node)
     view, words = View.of(there, *rest, OWNER, CHOOSY, OTHER, small_first()), "shop/small go first"
-    plan = largest_first.in_turn(view, there, Plan(waiting=(OTHER,), turn=(OTHER,)), moment(1))
+    plan = eviction_order.in_turn(
+        view, there, Plan(waiting=(OTHER,), turn=(OTHER,)), moment(1), None
+    )
     assert words in drain_report.left(there, Method.TERMINATION, plan)[0].message
     assert words in str(eviction.of_drain(Look(view, moment(1)), there).refusals)
