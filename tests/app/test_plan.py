@@ -195,3 +195,15 @@ def test_a_drain_that_would_hang_is_said_beside_the_headline() -> None:
     said = " ".join(run(f"--delete=node/{OF_CART}", "--steps=1").stdout.split())
 
     assert "Command 1 hangs until shop/cart allows an eviction" in said.partition("Goes first")[0]
+
+
+def test_a_what_if_is_compared_with_the_plan_without_it() -> None:
+    base, lifted = planned(), planned("--delete=pdb/shop/cart")
+    assert "baseline" not in base
+    assert lifted["baseline"] == base["after"] != lifted["after"]
+    saved = base["after"]["pricePerMonth"] - lifted["after"]["pricePerMonth"]
+    assert f"Its effect    saves {saved:,.0f} USD a month" in run("--delete=pdb/shop/cart").output
+
+
+def test_a_what_if_that_is_cut_short_is_compared_with_nothing() -> None:
+    assert "baseline" not in planned("--delete=pdb/shop/cart", "--steps=1")

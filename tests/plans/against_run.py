@@ -25,6 +25,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.instance import price_at
 from unmoor.model.moment import rfc3339
 from unmoor.model.node import Node
+from unmoor.model.observation import Answer, Asked
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Query
@@ -76,13 +77,16 @@ class Comparison:
 
 
 async def _dumped(world: Restored) -> Survey:
-    """The cluster as it is now, by way of a dump."""
+    """The cluster as it is now, by way of a dump, with the types that its cloud sells."""
     pages = [await world.api.list(one, Query()) for one in kinds.KINDS.values()]
     items = [world.server.get(kinds.ref_of(obj)) for page in pages for obj in page.items]
     about = {"takenAt": rfc3339(world.clock.wall())}
     with NamedTemporaryFile(suffix=".json", buffering=0) as file:
         file.write(msgspec.json.encode({"kind": "List", "unmoor": about, "items": items}))
-        return from_files([file.name])
+        found = from_files([file.name])
+    sold = Answer(found.moment, world.survey.types)
+    found.store.record(Asked.INSTANCE_TYPES, found.store.identity.scheme, sold)
+    return found
 
 
 class Trial:

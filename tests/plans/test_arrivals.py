@@ -8,9 +8,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.app import small_dumps
 from tests.app.small_dumps import written
 from tests.app.survey.dumps import NOW, POOLED, ROOM, claimed, node, obj, pod, pool, surveyed, true
-from tests.plans.dumps import planned
+from tests.plans.against_run import Trial
+from tests.plans.dumps import planned, random_dump
 from unmoor.app.plan_view import sentences
 from unmoor.lifecycle.planning.arrivals import ORDERS_MAX, Arrivals
 from unmoor.lifecycle.planning.caches import Caches
@@ -103,3 +105,11 @@ def test_machines_are_not_ordered_for_one_pod_without_end() -> None:
 def test_without_a_command_the_headline_tells_of_new_nodes(tmp_path: Path) -> None:
     plan = msgspec.convert(planned(written(tmp_path, POOL, *FULL, pending())), Plan)
     assert sentences.headline(plan) == "No command: the cluster keeps its 1 node and gets 1 more."
+
+
+def test_a_machine_that_has_drifted_before_its_launch_is_rolled(tmp_path: Path) -> None:
+    found = Trial(
+        small_dumps.surveyed(tmp_path, *random_dump(3029)), is_bound=True, is_warm=False
+    ).compare()
+    assert [one.method for one in found.planned] == ["drift"]
+    assert found.is_equal

@@ -156,6 +156,12 @@ def test_a_later_node_is_looked_at_when_an_earlier_one_has_asked() -> None:
     assert list(later_nodes_of_command(view, leaving(EQUAL), leaving(EQUAL))) == []
 
 
+def test_a_pod_that_has_come_back_is_not_waited_for() -> None:
+    tolerant = pod("big-1", "a", cpu="4", spec={"tolerations": [{"operator": "Exists"}]})
+    assert whose_turn(tolerant, SMALL) == []
+    assert whose_turn(born(tolerant), SMALL) == ["small-1"]
+
+
 def test_a_naked_pod_is_not_waited_for() -> None:
     assert whose_turn(pod("big-1", "a", cpu="4", owners=[]), SMALL) == ["small-1"]
 

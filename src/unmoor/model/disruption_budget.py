@@ -40,6 +40,15 @@ class PodDisruptionBudget(Object):
     status: PodDisruptionBudgetStatus = PodDisruptionBudgetStatus()
 
 
+def counts_of(spec: PodDisruptionBudgetSpec, expected: int, healthy: int) -> tuple[int, int]:
+    """Return desiredHealthy and disruptionsAllowed, as the disruption controller counts them."""
+    if spec.max_unavailable is not None:
+        desired = max(expected - scaled(spec.max_unavailable, expected), 0)
+    else:
+        desired = scaled(spec.min_available or 0, expected)
+    return desired, max(healthy - desired, 0) if expected > 0 else 0
+
+
 def scaled(value: int | str, whole: int) -> int:
     """Return a number, or a percentage of a whole, rounded up."""
     if isinstance(value, int):

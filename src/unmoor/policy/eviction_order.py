@@ -158,6 +158,8 @@ def _awaited(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
     lacks: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
         for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
+            if may_return(pod) and _is_new(pod, command):
+                continue  # R1: it has come back, and may do so until the node is gone.
             owner = _owner_of(pod)
             if pod.is_deleting and owner not in lacks:
                 lacks[owner] = owner in owners and _is_to_come(view, command, owners[owner])

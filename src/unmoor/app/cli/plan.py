@@ -149,6 +149,9 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
             what_if.go_to(world, asked.at)
     with status_line() as show:
         found = report.plan_of(world, world.moment, scope, show)
+        if found.is_complete and (asked.edits or asked.deletions or asked.images):
+            show("planning without the what-if")
+            found = _with_baseline(found, survey, scope, asked.at)
     notes = pool_edits.notes_after(survey, world)
     needless = controller_note(survey.controller)  # the plan has a field for that
     kept = tuple(line for line in notes if line != needless)
@@ -172,6 +175,14 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
             for one in survey.left_out
         ),
     )
+
+
+def _with_baseline(found: document.Plan, survey: Survey, scope: Scope, at: str) -> document.Plan:
+    world = Projection(survey.store, survey.moment)
+    if at:
+        what_if.go_to(world, at)
+    totals = report.totals_after(world, world.moment, msgspec.structs.replace(scope, deleted=()))
+    return found if totals is None else msgspec.structs.replace(found, baseline=totals)
 
 
 def _scope(world: Projection, asked: _Asked) -> Scope:

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from unmoor.app.replay.run import Report
 
 EXAMPLES_SHOWN = 3
-SETTING = "settings."
 
 
 def _settings(_context: object, _option: object, given: tuple[str, ...]) -> dict[str, str]:
@@ -82,9 +81,6 @@ def replay(
     from unmoor.sim import virtual  # noqa: PLC0415
 
     expected = expectations.read(expect) if expect else expectations.Expectations()
-    # The controller reads its settings from the ConfigMap, which a what-if does not edit.
-    said = tuple(one.removeprefix(SETTING) for one in edits if one.startswith(SETTING))
-    scenario["settings"] = _settings(None, None, said) | scenario["settings"]
     survey = read_survey(source, keeps_raw=True, edits=edits)
     with status_line() as show:
         report = virtual.run(run.replay(survey, run.Scenario(**scenario), show))

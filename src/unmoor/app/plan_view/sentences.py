@@ -100,6 +100,7 @@ def headline(plan: Plan) -> str:
 def answers(plan: Plan) -> list[Row]:
     """Answer what people ask first: what goes, what rolls, and what stands in the way."""
     rows = [("What if", "; ".join(plan.what_if))] if plan.what_if else []
+    rows += _effect(plan)
     if plan.commands:
         first = plan.commands[0]
         moves = sum(len(one.moves) for one in plan.commands)
@@ -123,6 +124,15 @@ def answers(plan: Plan) -> list[Row]:
         rows.append(("To lift it", top.remedy))
     rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
     return rows
+
+
+def _effect(plan: Plan) -> Iterator[Row]:
+    if not isinstance(base := plan.baseline, document.Totals):
+        return
+    old, new = base.price_per_hour, plan.after.price_per_hour
+    price = saving(plan, None if old is None or new is None else old - new)
+    without = f"the plan without it, which ends with {counted(base.nodes, 'node')}"
+    yield "Its effect", f"{price} compared with {without}"
 
 
 def _arriving(plan: Plan) -> Iterator[Row]:

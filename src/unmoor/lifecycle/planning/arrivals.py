@@ -19,13 +19,13 @@ from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import best_node, musts_of
 from unmoor.engine.sites import OF_OFFERINGS, types_left
-from unmoor.lifecycle import provisioning, registration
+from unmoor.lifecycle import disruption_conditions, provisioning, registration
 from unmoor.lifecycle.planning import commands
 from unmoor.lifecycle.planning.caches import Caches
 from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import names, resources
-from unmoor.model.base import Key
+from unmoor.model.base import Key, with_meta
 from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
@@ -98,6 +98,9 @@ class Arrivals:
                     started.append(node.name)
                 case _:
                     pass
+        if launched:  # Only a machine that is launched can be found to have drifted.
+            world.stamp()
+            world.mark(disruption_conditions.PARTS)
         bound = tuple(self._provision())
         if not (launched or started or bound):
             return False
@@ -118,6 +121,9 @@ class Arrivals:
             bought = {key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *OF_OFFERINGS)}
             wanted, requests = Requirements.from_labels(bought), {}
             told = Requirements.from_labels(labels | bought)
+        else:  # R15: by this mark drift is on for it
+            marks = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
+            machine = with_meta(machine, annotations=marks)
         if types := [one.name for one in types_left(self._types, wanted, requests)]:
             node = world.start(machine, types, wanted)
             yield commands.described(world, node, (), told, requests)

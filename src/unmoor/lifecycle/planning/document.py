@@ -234,8 +234,9 @@ class Plan(Part):
 
     It isComplete when nothing more pays; end says why it ends. It isSafe unless something is
     missing from the input that could forbid a command. With whatIf it is about another cluster than
-    the real one. The controller is what runs the cluster now. The digest is a checksum of the other
-    fields, by which unmoor apply refuses an edited plan.
+    the real one; baseline is then how the plan ends without --set, --delete and --image, if both
+    plans are complete. The controller is what runs the cluster now. The digest is a checksum of the
+    other fields, by which unmoor apply refuses an edited plan.
     """
 
     at: datetime
@@ -249,6 +250,7 @@ class Plan(Part):
     end: str
     arrivals: tuple[Arrival, ...] = ()
     what_if: tuple[str, ...] = ()
+    baseline: Totals | msgspec.UnsetType = msgspec.UNSET
     source: str = ""
     controller: str = "unmoor"
     prices: str = "unknown"

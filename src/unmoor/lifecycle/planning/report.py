@@ -66,6 +66,13 @@ def plan_of(
     )
 
 
+def totals_after(view: View, moment: Moment, scope: Scope) -> document.Totals | None:
+    """Return only how a plan leaves the cluster; None when it is cut short."""
+    sequence = Sequence(Projection(view, moment), scope)
+    list(sequence)
+    return _totals(sequence.world) if sequence.is_complete else None
+
+
 def _totals(world: Projection) -> document.Totals:
     prices = [world.price_of(node) for node in world.sorted(NODES)]
     known = sum(filter(None, prices)) if any(prices) or not prices else None

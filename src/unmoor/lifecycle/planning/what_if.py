@@ -21,7 +21,9 @@ from msgspec.structs import replace
 from unmoor.lifecycle import conditions, disruption_conditions
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import duration, kinds, node_template, provisioner, settings
-from unmoor.model.disruption_budget import PodDisruptionBudget, scaled
+from unmoor.model.base import ObjectMeta
+from unmoor.model.cluster import ConfigMap
+from unmoor.model.disruption_budget import PodDisruptionBudget, counts_of
 from unmoor.model.drift_fields import Reason
 from unmoor.model.kinds import Resource
 from unmoor.model.machine import MACHINE_DRIFTED
@@ -123,17 +125,17 @@ def _recounted(budget: PodDisruptionBudget) -> PodDisruptionBudget:
         )
     if not (given[0] >= 0 if isinstance(given[0], int) else _PERCENT.fullmatch(given[0])):
         raise WhatIfError(f'{called}: "{given[0]}" is no number of pods: write 2, or 50%')
-    amount = scaled(given[0], status.expected_pods)
-    desired = amount if spec.max_unavailable is None else max(status.expected_pods - amount, 0)
-    allowed = max(status.current_healthy - desired, 0) if status.expected_pods else 0
+    desired, allowed = counts_of(spec, status.expected_pods, status.current_healthy)
     return replace(
         budget, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
     )
 
 
 def _set_settings(world: Projection, data: dict[str, str]) -> None:
-    held = world.get(kinds.CONFIG_MAPS, world.identity.settings_name, world.identity.namespace)
-    before = held.data if held else {}
+    meta = ObjectMeta(name=world.identity.settings_name, namespace=world.identity.namespace)
+    held = world.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(metadata=meta)
+    before = held.data
+    world.put(replace(held, data=before | data))
     world.settings, errors = settings.read(before | data)
     for error in errors:
         if error not in settings.read(before)[1]:

@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 from unmoor.model import selector
 from unmoor.model.base import JSON, Object
-from unmoor.model.disruption_budget import PodDisruptionBudget, scaled
+from unmoor.model.disruption_budget import PodDisruptionBudget, counts_of
 from unmoor.model.kinds import BUDGETS, DEPLOYMENTS, JOBS, KINDS, PODS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.pod import Pod
@@ -74,8 +74,10 @@ class Budgets(Actor):
         healthy = sum(
             pod.is_ready and not pod.is_deleting and pod.name not in admitted for pod in pods
         )
-        expected, desired = self._desired(budget, pods)
-        allowed = max(healthy - desired, 0) if expected > 0 else 0
+        spec = budget.spec
+        is_by_scale = spec.max_unavailable is not None or isinstance(spec.min_available, str)
+        expected = self._expected(pods) if is_by_scale else len(pods)
+        desired, allowed = counts_of(spec, expected, healthy)
         status = budget.status
         counts = (expected, healthy, desired, allowed, budget.metadata.generation)
         known = (
@@ -93,17 +95,6 @@ class Budgets(Actor):
 
     def _pods_in(self, namespace: str) -> list[Pod]:
         return [pod for pod in self._pods.get(namespace, {}).values() if not pod.is_terminal]
-
-    def _desired(self, budget: PodDisruptionBudget, pods: list[Pod]) -> tuple[int, int]:
-        """(expected, desired): percentages are of what is expected, rounded up."""
-        spec = budget.spec
-        if spec.max_unavailable is not None:
-            expected = self._expected(pods)
-            return expected, max(expected - scaled(spec.max_unavailable, expected), 0)
-        if isinstance(spec.min_available, str):
-            expected = self._expected(pods)
-            return expected, scaled(spec.min_available, expected)
-        return len(pods), spec.min_available or 0
 
     def _expected(self, pods: list[Pod]) -> int:
         """What the owners of these pods want; a pod without an owner is not expected."""
