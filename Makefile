@@ -68,7 +68,7 @@ thorough: $(STAMP) ## Thousands of new scenes for the engine (SEED=... repeats),
 	@echo "make thorough SEED=$(SEED)"
 	@$(BIN)/pytest -n $(WORKERS) --timeout=1800 --hypothesis-profile=thorough --hypothesis-seed=$(SEED) \
 	  tests/engine/test_agreement.py
-	@UNMOOR_SCHEMA_EXAMPLES=25 $(BIN)/pytest -n $(WORKERS) --timeout=1800 tests/sim/http/test_from_schemas.py
+	@UNMOOR_SCHEMA_EXAMPLES=25 $(BIN)/pytest -n $(WORKERS) --timeout=1800 -m "not e2e" tests/sim/http/test_from_schemas.py
 
 .PHONY: fmt
 fmt: $(STAMP) ## Format the code and mend what ruff can mend

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import jsonschema_rs
+import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
@@ -14,6 +15,8 @@ from tests.app.survey.dumps import ROOM, claimed, listed, pod, pool
 from tests.plans.dumps import N100
 from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
+from unmoor.app.plan_view import sentences
+from unmoor.lifecycle.planning.document import Plan
 
 SAMPLE = str(ROOT / "examples/sample-cluster.json.gz")
 OF_CART = "ip-10-0-13-200.ec2.internal"
@@ -199,10 +202,11 @@ def test_a_drain_that_would_hang_is_said_beside_the_headline() -> None:
 
 def test_a_what_if_is_compared_with_the_plan_without_it() -> None:
     base, lifted = planned(), planned("--delete=pdb/shop/cart")
+    said = dict(sentences.answers(msgspec.convert(lifted, Plan)))
     assert "baseline" not in base
     assert lifted["baseline"] == base["after"] != lifted["after"]
     saved = base["after"]["pricePerMonth"] - lifted["after"]["pricePerMonth"]
-    assert f"Its effect    saves {saved:,.0f} USD a month" in run("--delete=pdb/shop/cart").output
+    assert said["Its effect"].startswith(f"saves {saved:,.0f} USD a month")
 
 
 def test_a_what_if_that_is_cut_short_is_compared_with_nothing() -> None:

@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
+import pytest
 from cryptography import x509
 
 from tests.kube.authority import Authority
@@ -43,6 +44,7 @@ def sockets_to(port: int) -> int:
     return found
 
 
+@pytest.mark.slow
 async def test_no_socket_waits_for_a_tls_shutdown_after_close(tmp_path: Path) -> None:
     """A request is cancelled in each turn of the loop, from connecting until it was sent."""
     authority = Authority("ours")

@@ -79,6 +79,7 @@ def test_marks_without_a_command_are_taken_back_in_several_steps(
     assert {one.disruption for one in world.view.all(NODES).values()} == {""}
 
 
+@pytest.mark.slow
 def test_a_person_may_name_every_node_in_one_command() -> None:
     every = [f"n-{number:04}" for number in range(MANY)]
     empty = (*(condition(kind) for kind in LIVING_CONDITIONS), condition(MACHINE_EMPTY))

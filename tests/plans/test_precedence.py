@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.app.small_dumps import budget, kept, node, pod, surveyed, written
+from tests.app.small_dumps import budget, kept, near, node, pod, surveyed, written
 from tests.plans.against_run import Trial
 from tests.plans.dumps import planned, random_dump
 from tests.plans.referee.inputs import catalogue
@@ -22,6 +22,7 @@ from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import consolidation, precedence
 from unmoor.policy.binding import waves_of
 from unmoor.policy.look import Look
+from unmoor.policy.rehearsal import Rehearsal
 from unmoor.sim.manifests import settings
 
 
@@ -153,3 +154,16 @@ def test_the_later_turns_of_budgets_may_come_in_any_order(
     view = surveyed(tmp_path, node("old"), *pods, budget("big", 1), budget("small", 1)).store
     waves = waves_of(view, ["old"], view.all(PODS), is_by_size=True, is_reversed=is_reversed)
     assert [[one.name for one in wave] for wave in waves] == [["big-0", "small-0"], later]
+
+
+@pytest.mark.parametrize(("owner", "order"), [("StatefulSet", "db x"), ("ReplicaSet", "x db")])
+def test_only_a_stateful_pod_is_not_kept_out_of_its_zone_by_its_predecessor(
+    tmp_path: Path, owner: str, order: str
+) -> None:
+    apart = {"podAntiAffinity": near("db", names.ZONE)["podAffinity"]}
+    pods = pod("db-0", "old", "1", owner, affinity=apart), pod("x-0", "old")
+    survey = surveyed(tmp_path, node("old", "m5.4xlarge"), kept("a"), *pods)
+    look = Look(survey.store, survey.moment)
+    rehearsal = Rehearsal(look, ["old"], (), look.usage, is_by_size=True)
+    played = precedence.best_order(rehearsal, look.view.all(PODS)).played
+    assert [name[:-2] for _, name in played.binding.placements] == order.split()

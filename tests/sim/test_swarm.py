@@ -115,6 +115,7 @@ def test_the_checkers_know_every_method() -> None:
 
 
 @pytest.mark.parametrize("method", [row.method for row in METHODS])
+@pytest.mark.slow
 def test_every_method_is_drawn_and_acts(method: str) -> None:
     asks = methods.METHODS[method].asks
     drawn = [

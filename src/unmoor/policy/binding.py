@@ -108,10 +108,13 @@ def has_new_claim(pod: Pod) -> bool:
 
 def _delay(pod: Pod) -> int:
     """Of pods that are evicted together, the successors of the lowest are bound first."""
+    return 2 if _is_stateful(pod) else int(has_new_claim(pod))
+
+
+def _is_stateful(pod: Pod) -> bool:
+    """Its successor is made only when it is gone."""
     owner = pod.metadata.controller
-    if owner is not None and owner.kind == kinds.STATEFUL_SETS.kind:
-        return 2  # It is made when its predecessor is gone.
-    return int(has_new_claim(pod))
+    return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
 
 
 def left_pending(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
@@ -162,6 +165,8 @@ class Binding:
             for pod in wave:
                 while running and batch_of(running[0]) <= batch_of(pod):
                     self._during.terminate(running.popleft())
+                if _is_stateful(pod):
+                    self._during.finish(pod)
                 if self._returns(pod):
                     self.returned.append(pod)
                 elif not self._bind(pod, is_early=True):

@@ -56,7 +56,7 @@ def in_turn(view: View, node: Node, plan: Plan, moment: Moment, left_s: float | 
     behind = ahead if len(due) < len(plan.turn) else None
     if _is_by_size(command) and (workloads := [pod for pod in due if not tier_of(pod)]):
         awaited = (pod for pod in _awaited(view, command, moment) if turn_of(pod) <= now)
-        before = (pod for pod in _on_earlier_nodes(view, command, node) if turn_of(pod) <= now)
+        before = (pod for pod in _on_earlier_nodes(view, node) if turn_of(pod) <= now)
         is_gap = any(_is_between_pods(view, one) for one in command.moved)
         early = set() if is_gap else {pod.uid for pod in _largest(workloads, awaited, before)}
         due = [pod for pod in due if pod.uid in early or tier_of(pod)]
@@ -80,20 +80,22 @@ def _largest(due: list[Pod], awaited: Iterable[Pod], before: Iterable[Pod]) -> l
     return [pod for pod in due if sizes[pod.uid] >= least and sizes[pod.uid] not in taken]
 
 
-def nodes_in_order(view: View, node: Node) -> list[str]:
-    """Return the nodes of a node's command if they take turns with equal pods, else none."""
-    command = view.disruption(node.disruption)
+def neighbours(view: View, name: str) -> tuple[list[str], list[str]]:
+    """Return the deleted nodes whose equal pods are asked before this node's, and those after."""
+    node = view.node(name)
+    command = view.disruption(node.disruption) if node is not None else None
     if command is None or len(command.nodes) > NODES_IN_ORDER_MAX or not _is_by_size(command):
-        return []
-    return [one.name for one in command.nodes]
+        return [], []
+    going = {one.name for one in view.nodes_in(command.name) if one.is_deleting}
+    order = [one.name for one in command.nodes if one.name in going]
+    if name not in order:
+        return [], []
+    return order[: order.index(name)], order[order.index(name) + 1 :]
 
 
-def _on_earlier_nodes(view: View, command: Disruption, node: Node) -> Iterator[Pod]:
+def _on_earlier_nodes(view: View, node: Node) -> Iterator[Pod]:
     """The pods that could be evicted now from the nodes that come before this one."""
-    order = nodes_in_order(view, node)
-    earlier = order[: order.index(node.name)] if node.name in order else ()
-    going = (one for one in view.nodes_in(command.name) if one.is_deleting and one.name in earlier)
-    for pod in (pod for one in going for pod in view.pods_on(one.name)):
+    for pod in (pod for name in neighbours(view, node.name)[0] for pod in view.pods_on(name)):
         if _is_workload(pod) and not (pod.is_deleting or may_return(pod) or _is_held(view, pod)):
             yield pod
 

@@ -70,10 +70,7 @@ def later_nodes_of_command(view: View, old: Pod | None, new: Pod | None) -> Iter
     """When a pod begins to terminate, the nodes whose pods may have waited for that."""
     if old is None or new is None or old.is_deleting or not new.is_deleting:
         return ()
-    node = view.node(new.node_name)
-    order = eviction_order.nodes_in_order(view, node) if node is not None else []
-    later = order[order.index(new.node_name) + 1 :] if new.node_name in order else ()
-    return _deleted(view, set(later))
+    return eviction_order.neighbours(view, new.node_name)[1]
 
 
 def deleted_nodes_of_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
@@ -90,8 +87,7 @@ def deleted_node_of_volume(
 
 
 def _deleted(view: View, names: set[str]) -> Iterable[str]:
-    found = [node for name in names if (node := view.node(name)) is not None]
-    return sorted(node.name for node in found if node.is_deleting) if found else ()
+    return sorted(name for name in names if (node := view.node(name)) and node.is_deleting)
 
 
 # Machines.

@@ -127,6 +127,7 @@ def test_every_document_is_tried(served: Served) -> None:
 
 @pytest.mark.parametrize("mode", list(GenerationMode))
 @pytest.mark.parametrize("name", DOCUMENTS)
+@pytest.mark.slow
 def test_no_request_is_a_crash(name: str, mode: GenerationMode, served: Served) -> None:
     operations = _operations(served.get(f"/openapi/v3/{name}"))
     assert operations

@@ -223,10 +223,18 @@ class Floor:
 
     def terminate(self, pod: Pod) -> None:
         """Count a pod as terminating, if it is on the node that it names. It keeps its room."""
+        if self._has(pod):
+            self._count(pod, {pod.node_name: -1})
+            self._count(pod, {pod.node_name: 1}, is_leaving=True)
+
+    def finish(self, pod: Pod) -> None:
+        """Count a pod that was made to ``terminate`` no more. Its room is not freed."""
+        if self._has(pod):
+            self._count(pod, {pod.node_name: -1}, is_leaving=True)
+
+    def _has(self, pod: Pod) -> bool:
         site = self.sites.get(pod.node_name)
-        if site is not None and any(one is pod for one in site.pods):
-            self._count(pod, {site.name: -1})
-            self._count(pod, {site.name: 1}, is_leaving=True)
+        return site is not None and any(one is pod for one in site.pods)
 
     def values(self, key: str) -> list[str | None]:
         """Return each node's value of a label, None where it has none."""
