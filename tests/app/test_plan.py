@@ -11,7 +11,9 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
+from tests.app import small_dumps as small
 from tests.app.survey.dumps import ROOM, claimed, listed, pod, pool
+from tests.plans import dumps
 from tests.plans.dumps import N100
 from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
@@ -200,14 +202,39 @@ def test_a_drain_that_would_hang_is_said_beside_the_headline() -> None:
     assert "Command 1 hangs until shop/cart allows an eviction" in said.partition("Goes first")[0]
 
 
+def effect(plan: Any) -> str:
+    return dict(sentences.answers(msgspec.convert(plan, Plan))).get("Its effect", "")
+
+
 def test_a_what_if_is_compared_with_the_plan_without_it() -> None:
     base, lifted = planned(), planned("--delete=pdb/shop/cart")
-    said = dict(sentences.answers(msgspec.convert(lifted, Plan)))
-    assert "baseline" not in base
-    assert lifted["baseline"] == base["after"] != lifted["after"]
-    saved = base["after"]["pricePerMonth"] - lifted["after"]["pricePerMonth"]
-    assert said["Its effect"].startswith(f"saves {saved:,.0f} USD a month")
+    assert ("baseline" in base, effect(base)) == (False, "")
+    assert lifted["baseline"]["after"] == base["after"] != lifted["after"]
+    old, new = (one["after"]["pricePerMonth"] for one in (base, lifted))
+    assert f"ends at {old:,.0f} USD a month: saves {old - new:,.0f} USD a month" in effect(lifted)
+    assert effect(lifted).endswith("a longer --wait may change that")
 
 
-def test_a_what_if_that_is_cut_short_is_compared_with_nothing() -> None:
-    assert "baseline" not in planned("--delete=pdb/shop/cart", "--steps=1")
+FULL = [small.kept("a"), small.node("b"), *(small.pod(f"{n}-0", n, "1500m") for n in "ab")]
+UNPRICED = small.kept("b")
+UNPRICED["metadata"]["labels"]["node.kubernetes.io/instance-type"] = "x9.odd"
+NO_MORE = "--set=provisioner/workers.spec.limits.resources.cpu=1"
+
+
+@pytest.mark.parametrize(
+    ("objects", "options", "said"),
+    [
+        (FULL, ["--delete=node/b", NO_MORE], "; leaves 1 more pod without a node"),
+        (
+            [small.kept("a"), UNPRICED],
+            ["--delete=node/b"],
+            "saving unknown (no price)",
+        ),
+        (FULL, ["--delete=node/b", "--steps=1"], "is cut short"),
+        (FULL, ["--at=+1h", "--delete=pod/default/b-0"], "unverified"),
+    ],
+)
+def test_what_the_effect_of_a_what_if_must_not_hide(
+    tmp_path: Path, objects: list[Any], options: list[str], said: str
+) -> None:
+    assert effect(dumps.planned(small.written(tmp_path, *objects), *options)).endswith(said)

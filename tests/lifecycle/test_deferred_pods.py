@@ -5,23 +5,28 @@ from __future__ import annotations
 import pytest
 
 from tests import builders
+from tests.app.small_dumps import near
+from tests.engine.scenes import TYPES
 from tests.lifecycle.driver import World
 from tests.lifecycle.pending import APART, made, planned, provisioner, waiting
 from tests.lifecycle.rows import PROVISIONING
+from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.pod import Pod
 from unmoor.policy.deferral import LIMIT_S
 
-CHOOSY = waiting(spec={"affinity": APART})
+CHOOSY = waiting(spec={"affinity": near("db", names.ZONE)})
 RETRY_S = 11
 
 
 def freed(pod: Pod = CHOOSY, phase: DisruptionPhase = DisruptionPhase.DELETING) -> World:
-    """The pod had no place; then a command began, and now it would have one."""
-    world = planned(pod, provisioner(limits={"resources": {"cpu": "0"}}))
+    """The pod had no peer; then a command began, and now a machine would take it beside one."""
+    world = planned(pod)
     assert not made(world)
     world.put(builders.disruption(phase=phase))
-    world.put(provisioner())
+    labels = {names.ZONE: TYPES[0].offerings[0].zone}
+    world.put(builders.changed(builders.node("c"), metadata__labels=labels))
+    world.put(waiting("db-0", on="c", cpu="1000", labels={"app": "db"}))
     world.run(PROVISIONING, for_s=RETRY_S)
     return world
 
@@ -47,9 +52,26 @@ def test_it_does_not_wait_before_anybody_is_evicted(phase: DisruptionPhase) -> N
     assert len(made(freed(phase=phase))) == 1
 
 
-def test_a_pod_that_depends_on_nobody_does_not_wait() -> None:
-    assert len(made(freed(waiting()))) == 1
+def test_it_is_said_why_it_waits() -> None:
+    world = freed()
+    world.wait(RETRY_S)
+    [key] = PROVISIONING.keys(world.view)
+    [said] = world.step(PROVISIONING, key).verdicts
+    assert "looked at again when emptiness-1 has moved its pods" in said.message
 
 
-def test_a_new_pod_does_not_wait() -> None:
-    assert len(made(planned(CHOOSY, builders.disruption(phase=DisruptionPhase.DELETING)))) == 1
+def test_a_pod_that_the_command_may_have_moved_does_not_wait() -> None:
+    assert (
+        len(made(freed(builders.changed(CHOOSY, metadata__creation_timestamp=builders.NOW)))) == 1
+    )
+
+
+def test_a_pod_that_a_limit_kept_out_does_not_wait() -> None:
+    world = planned(
+        waiting(spec={"affinity": APART}), provisioner(limits={"resources": {"cpu": "0"}})
+    )
+    assert not made(world)
+    world.put(builders.disruption(phase=DisruptionPhase.DELETING))
+    world.put(provisioner())
+    world.run(PROVISIONING, for_s=RETRY_S)
+    assert len(made(world)) == 1

@@ -68,6 +68,7 @@ def why_old_stays(directory: Path, *objects: JSON) -> str:
         (names.HOSTNAME, "false", True),
         (names.HOSTNAME, "true", False),  # It is evicted first.
         (names.ZONE, "false", False),
+        (names.ZONE, "true", False),
     ],
 )
 def test_another_moved_pod_takes_the_room_beside_a_peer_that_stays(

@@ -9,7 +9,7 @@ import pytest
 from tests import builders
 from tests.builders import at, moment
 from tests.policy.underused import LARGE, node, pod
-from unmoor.lifecycle import drain_report
+from unmoor.lifecycle import conditions, drain_report
 from unmoor.lifecycle.explaining import eviction
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
@@ -82,6 +82,10 @@ def born(of: Pod, at_s: float = 0.0) -> Pod:
     return builders.changed(of, metadata__creation_timestamp=at(at_s))
 
 
+def ready(of: Pod) -> Pod:
+    return builders.changed(of, status__conditions=(conditions.true("Ready"),))
+
+
 def budget(allowed: int) -> PodDisruptionBudget:
     made = PodDisruptionBudget(metadata=ObjectMeta(name="all", namespace="shop"))
     return builders.changed(
@@ -110,7 +114,7 @@ def test_it_waits_until_the_large_one_has_a_node_again() -> None:
     assert whose_turn(leaving(BIG), coming(BIG, "big-2", on="c"), SMALL) == ["small-1"]
 
 
-def test_the_largest_are_asked_together_and_so_are_all_small_ones() -> None:
+def test_the_largest_are_asked_together_and_so_are_the_small_ones_of_a_node() -> None:
     assert whose_turn(BIG, pod("other-1", "b", cpu="5"), SMALL) == ["other-1"]
     assert whose_turn(pod("tiny-1", "b", cpu="400m"), SMALL) == ["small-1", "tiny-1"]
 
@@ -175,7 +179,7 @@ def test_a_pod_that_waits_for_its_new_claim_keeps_its_turn(after_s: float, turn:
 
 @pytest.mark.parametrize("kind", ["ReplicaSet", "StatefulSet"])
 def test_a_sibling_that_was_pending_before_is_not_taken_for_the_successor(kind: str) -> None:
-    owner, of = as_stateful(2) if kind == "StatefulSet" else (OWNER, command())
+    owner, of = as_stateful(1, ready=1) if kind == "StatefulSet" else (OWNER, command())
     assert whose_turn(owner, leaving(BIG), pod("big-2", "", cpu="4"), SMALL, of=of) == []
 
 
@@ -185,6 +189,9 @@ def test_a_sibling_that_was_pending_before_is_not_taken_for_the_successor(kind: 
         pytest.param(1, [], [], id="about to be made"),
         pytest.param(0, [], ["small-1"], id="scaled down"),
         pytest.param(2, [pod("big-0", "c")], ["small-1"], id="waits for a sibling to be ready"),
+        pytest.param(2, [ready(pod("big-0", "c"))], [], id="has a larger sibling"),
+        pytest.param(2, [ready(pod("big-0", "c", "100m"))], ["small-1"], id="is no larger"),
+        pytest.param(2, [ready(leaving(pod("big-0", "c")))], ["small-1"], id="one terminates"),
     ],
 )
 def test_the_moment_between_two_pods_of_a_stateful_set(
@@ -194,11 +201,19 @@ def test_the_moment_between_two_pods_of_a_stateful_set(
     assert whose_turn(owner, *others, SMALL, of=of) == turn
 
 
-def as_stateful(replicas: int) -> tuple[Object, Disruption]:
-    """``big`` as a StatefulSet of two ready pods, and the command."""
+def test_a_stateful_pod_that_is_never_made_holds_nobody_for_long() -> None:
+    owner, of = as_stateful(1)
+    done = Precedence(kind="ReplicaSet", namespace="shop", name="done", uid="done")
+    of = builders.changed(of, status__evict_first=(done,))
+    assert whose_turn(owner, SMALL, of=of) == []
+    assert whose_turn(owner, SMALL, of=of, after_s=PATIENCE_S) == ["small-1"]
+
+
+def as_stateful(replicas: int, ready: int = 2) -> tuple[Object, Disruption]:
+    """``big`` as a StatefulSet that had so many ready pods, and the command."""
     meta = ObjectMeta(name="big", namespace="shop", uid="uid-ReplicaSet-big")
     big, small = command().spec.moved
-    moved = (builders.changed(big, kind="StatefulSet", ready=2), small)
+    moved = (builders.changed(big, kind="StatefulSet", ready=ready), small)
     owner = builders.changed(StatefulSet(metadata=meta), spec__replicas=replicas)
     return owner, builders.changed(command(), spec__moved=moved)
 

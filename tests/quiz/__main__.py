@@ -1,7 +1,8 @@
 """Answer questions.toml from `unmoor plan -o json` alone, and compare with keys.toml: `make quiz`.
 
 `unmoor explain -o json` must give the same reason for the node that stays. The dumps are left in
-build/quiz, each beside a sheet with its questions and text output for a reader to try.
+build/quiz, each beside a sheet with its questions and text output for a reader to try; with
+`--sheets`, no answer is printed.
 """
 
 import json
@@ -64,7 +65,7 @@ def main() -> int:
     quiz = tomllib.loads((HERE / "questions.toml").read_text())
     keys = tomllib.loads((HERE / "keys.toml").read_text())
     BUILD.mkdir(parents=True, exist_ok=True)
-    right, image = 0, quiz["image"]
+    right, image, is_blind = 0, quiz["image"], sys.argv[1:] == ["--sheets"]
     for cluster, node in quiz["node"].items():
         click.echo(cluster)
         dump, text = BUILD / f"{cluster}.json", (HERE / f"clusters/{cluster}.yaml").read_text()
@@ -73,6 +74,8 @@ def main() -> int:
             name: one.format(node=node, image=image) for name, one in quiz["questions"].items()
         }
         write_sheet(dump, asked, image)
+        if is_blind:
+            continue
         for name, answer in answers(dump, node, image).items():
             key = keys[cluster][name]
             if answer == key["answer"]:
@@ -81,8 +84,11 @@ def main() -> int:
             else:
                 click.echo(f"  WRONG  {asked[name]} {answer}")
                 click.echo(f"         The key: {key['answer']}. {key['because']}")
+    click.echo(f"Sheets without the keys: {BUILD}/*.txt")
+    if is_blind:
+        return 0
     total = sum(map(len, keys.values()))
-    click.echo(f"{right} of {total} right. Sheets without the keys: {BUILD}/*.txt")
+    click.echo(f"{right} of {total} right")
     return int(right != total)
 
 

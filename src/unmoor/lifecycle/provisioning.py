@@ -3,7 +3,8 @@
 The need is read off the cluster at each look: pods without a place, and pods of nodes that go. A
 machine that is coming up is a place as well, launched or not, so nothing is bought twice for the
 same pods; and its name follows from what it is for (``new_machine``). Hence a crash at any point
-costs a look. What is remembered is when the batch began, and what was said.
+costs a look. What is remembered is when the batch began, what was said, and who was kept out by
+other pods (``policy.deferral``).
 
 Room on machines that a command makes for the pods that it will move is kept for them.
 
@@ -59,8 +60,8 @@ class Memory(msgspec.Struct, frozen=True):
     ``known``: pods (uid) that are in the batch, or were planned. ``began_at``: when the batch under
     way began, None when there is none; ``latest_at``: when the last pod joined it. ``again_at``:
     when pods that were planned and still wait are looked at again. ``refused``: by provisioner, the
-    last refusal of a machine of it. ``unplaced_at``: by uid, when a pod that still waits was last
-    found to have no place. ``scenery`` and ``solver`` keep what the last look has found out.
+    last refusal of a machine of it. ``kept_out_at``: by uid, when other pods last left a pending
+    pod no place. ``scenery`` and ``solver`` keep what the last look has found out.
     """
 
     known: frozenset[str] = frozenset()
@@ -69,7 +70,7 @@ class Memory(msgspec.Struct, frozen=True):
     again_at: float = 0.0
     told: Told = Told()
     refused: dict[str, Refused] = {}
-    unplaced_at: dict[str, float] = {}
+    kept_out_at: dict[str, float] = {}
     scenery: Scenery = msgspec.field(default_factory=Scenery)
     solver: Solver = msgspec.field(default_factory=Solver)
 
@@ -145,7 +146,7 @@ def _plan(
     refused, complaints = refusals.look(view, batch.refused, moment)
     batch = msgspec.structs.replace(batch, refused=refused)
     pending = wanting.pending
-    wanting = deferral.without_deferred(view, wanting, batch.unplaced_at, moment)
+    wanting = deferral.without_deferred(view, wanting, batch.kept_out_at, moment)
     scene, plan = planned(view, wanting, types, batch, moment)
     plan = _without_premature(view, plan, wanting, moment)
     order = Order(view, scene, plan, wanting)
@@ -153,8 +154,10 @@ def _plan(
     said, told = report.events(view, wanting, result, batch.told, moment)
     deferred = {pod.uid for pod in pending} - {pod.uid for pod in wanting.pending}
     told = msgspec.structs.replace(told, failed=_only(batch.told.failed, deferred) | told.failed)
-    unplaced_at = _only(batch.unplaced_at, deferred)
-    unplaced_at |= {pod.uid: moment.mono for pod in wanting.pending if pod.key in plan.refused}
+    kept_out_at = _only(batch.kept_out_at, deferred)
+    for pod in wanting.pending:
+        if deferral.is_kept_out(plan.refused.get(pod.key) or ()):
+            kept_out_at[pod.uid] = moment.mono
     retry_s = view.settings.cadence.pending_pod_retry_s
     again_at = moment.mono if order.is_cut else moment.after(retry_s)
     return Step(
@@ -165,7 +168,7 @@ def _plan(
             latest_at=0.0,
             again_at=again_at,
             told=told,
-            unplaced_at=unplaced_at,
+            kept_out_at=kept_out_at,
         ),
         verdicts=(*complaints, *wanting.verdicts, *report.verdicts(wanting, result)),
         wake_at=again_at,

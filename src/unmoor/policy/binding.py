@@ -81,19 +81,20 @@ def waves_of(
             turn = evicted[ahead, budget.key] // max(budget.status.disruptions_allowed, 1)
             evicted[ahead, budget.key] += 1
         waves.setdefault((drain.tier_of(pod), ahead, turn), []).append(pod)
-    for (_, _, turn), wave in waves.items() if is_reversed else ():
-        wave.reverse()
-        if not turn:  # Later turns come whenever a budget recovers, whatever their size.
-            wave.sort(key=lambda pod: late[pod.key])
+    if is_reversed:
+        for (_, _, turn), wave in waves.items():
+            wave.reverse()
+            if not turn:  # Later turns come whenever a budget recovers, whatever their size.
+                wave.sort(key=lambda pod: late[pod.key])
     return [waves[key] for key in sorted(waves)]
 
 
 def batches_of(going: Sequence[str], *, is_by_size: bool) -> Callable[[Pod], tuple[int, int]]:
     """Return what tells when a pod of a wave is evicted: the lowest first, equal ones together."""
-    known = Requests()
-    nodes = {name: at for at, name in enumerate(going) if len(going) <= NODES_IN_ORDER_MAX}
     if not is_by_size:
         return _at_once
+    known = Requests()
+    nodes = {name: at for at, name in enumerate(going) if len(going) <= NODES_IN_ORDER_MAX}
     return lambda pod: (-size_of(pod, known), nodes.get(pod.node_name, 0))
 
 
@@ -189,7 +190,7 @@ class Binding:
         allowed = lasting = [one.name for one in takers(wish, self._after)]
         if is_early and self._depends_on_others(wish):
             meanwhile = {one.name for one in takers(wish, self._during)}
-            # A pod that is bound beside a terminating peer runs, but has lost that peer.
+            # Required affinity must still hold when the drained nodes are gone.
             among = lasting if self._is_strict or wish.near else self._after.sites
             allowed = [name for name in among if name in meanwhile]
         if (node := self._best(wish, allowed)) is None:

@@ -3,41 +3,48 @@
 A pod that other pods keep out, by affinity or topology spread, may seem to have a place while those
 are between two nodes. A machine that is bought for it then stays empty.
 
-Must not: defer a pod that has had a place, or any pod for longer than ``LIMIT_S``.
+Must not: defer a pod that the command may have moved, or any pod for longer than ``LIMIT_S``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from math import inf
 
 from msgspec.structs import replace
 
-from unmoor.engine.scheduler.placing import musts_of
+from unmoor.engine.refusal import Constraint, Refusal
+from unmoor.model.base import Object
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import Moment
-from unmoor.model.pod import Pod
+from unmoor.model.moment import FIRST, Moment
 from unmoor.model.snapshot import View
 from unmoor.policy.provisionable import Wanting, left_out
 
 LIMIT_S = 120.0
 """So long after it was last found to have no place, a pod is planned again whatever moves."""
+BY_OTHERS = frozenset({Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY, Constraint.SPREAD})
+
+
+def is_kept_out(refusals: Iterable[Refusal]) -> bool:
+    """True when other pods are among the reasons for which a pod has no place."""
+    return any(one.constraint in BY_OTHERS for one in refusals)
 
 
 def without_deferred(
-    view: View, wanting: Wanting, refused_at: Mapping[str, float], moment: Moment
+    view: View, wanting: Wanting, kept_out_at: Mapping[str, float], moment: Moment
 ) -> Wanting:
-    """Return who is planned now. ``refused_at``: by uid, when a pod last had none (monotonic)."""
-    commands = view.sorted(DISRUPTIONS) if refused_at else ()
-    command = next((one for one in commands if _is_moving(view, one, moment)), None)
-    if command is None:
+    """Return who is planned now. ``kept_out_at``: by uid, when it was last so (monotonic)."""
+    commands = view.sorted(DISRUPTIONS) if kept_out_at else ()
+    moving = [one for one in commands if _is_moving(view, one, moment)]
+    if not moving:
         return wanting
+    command = min(moving, key=_born)
     deferred = {
         pod.uid: pod
         for pod in wanting.pending
-        if pod.uid in refused_at
-        and moment.mono < refused_at[pod.uid] + LIMIT_S
-        and _depends_on_others(view, pod)
+        if moment.mono < kept_out_at.get(pod.uid, -inf) + LIMIT_S and _born(pod) < _born(command)
     }
     why = f"it had no place, and is looked at again when {command.name} has moved its pods"
     return replace(
@@ -55,6 +62,5 @@ def _is_moving(view: View, command: Disruption, moment: Moment) -> bool:
     return command.is_running and is_under_way
 
 
-def _depends_on_others(view: View, pod: Pod) -> bool:
-    wish = musts_of(pod, view)
-    return bool(wish.near or wish.apart or wish.spreads)
+def _born(one: Object) -> datetime:
+    return one.metadata.creation_timestamp or FIRST

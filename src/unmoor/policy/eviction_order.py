@@ -5,7 +5,7 @@ free everywhere and nowhere much. A large pod that comes late finds no place the
 have had one. So a consolidation asks the large ones first, on all of its nodes, and smaller ones
 when those have a node: sizes by halves, so that there are few turns. Nobody waits for a larger pod
 that a budget holds, that fits nowhere, or that takes long; after a while nobody waits at all.
-Equal pods are asked node by node, which is the order that was rehearsed (``binding.waves_of``).
+In a small command equal pods are asked node by node, as it was rehearsed (``binding.waves_of``).
 
 Before them, in any method, come the owners with precedence (``precedence``). Their pods are waited
 for even while a budget holds them, but not once one of them fits nowhere.
@@ -57,8 +57,8 @@ def in_turn(view: View, node: Node, plan: Plan, moment: Moment, left_s: float | 
     if _is_by_size(command) and (workloads := [pod for pod in due if not tier_of(pod)]):
         awaited = (pod for pod in _awaited(view, command, moment) if turn_of(pod) <= now)
         before = (pod for pod in _on_earlier_nodes(view, node) if turn_of(pod) <= now)
-        is_gap = any(_is_between_pods(view, one) for one in command.moved)
-        early = set() if is_gap else {pod.uid for pod in _largest(workloads, awaited, before)}
+        largest = _largest(workloads, awaited, before)
+        early = {pod.uid for pod in _not_overtaking(view, command, largest, now, moment)}
         due = [pod for pod in due if pod.uid in early or tier_of(pod)]
     # R19, over all nodes of the command.
     elsewhere = (pod.node_name != node.name for pod in _awaited(view, command, moment))
@@ -80,6 +80,26 @@ def _largest(due: list[Pod], awaited: Iterable[Pod], before: Iterable[Pod]) -> l
     return [pod for pod in due if sizes[pod.uid] >= least and sizes[pod.uid] not in taken]
 
 
+def _not_overtaking(
+    view: View, command: Disruption, due: list[Pod], turn: float, moment: Moment
+) -> list[Pod]:
+    """Without those that are smaller than a StatefulSet's pod that is about to be made.
+
+    Its size is that of a sibling; without one, it is taken to be the largest.
+    """
+    since_s = moment.since_s(command.status.phase_since) - view.settings.load_balancer_wait_s
+    if not due or since_s >= LIMIT_S:
+        return due
+    turns, known = {one.uid: one.turn for one in command.status.evict_first}, Requests()
+    sizes = (
+        max((size_of(pod, known) for pod in view.pods_of(one.uid)), default=inf)
+        for one in command.moved
+        if turns.get(one.uid, inf) <= turn and _is_between_pods(view, one)
+    )
+    least = max(sizes, default=0)
+    return [pod for pod in due if size_of(pod, known) >= least]
+
+
 def neighbours(view: View, name: str) -> tuple[list[str], list[str]]:
     """Return the deleted nodes whose equal pods are asked before this node's, and those after."""
     node = view.node(name)
@@ -96,7 +116,9 @@ def neighbours(view: View, name: str) -> tuple[list[str], list[str]]:
 def _on_earlier_nodes(view: View, node: Node) -> Iterator[Pod]:
     """The pods that could be evicted now from the nodes that come before this one."""
     for pod in (pod for name in neighbours(view, node.name)[0] for pod in view.pods_on(name)):
-        if _is_workload(pod) and not (pod.is_deleting or may_return(pod) or _is_held(view, pod)):
+        if _is_workload(pod) and not (
+            pod.is_deleting or may_return(pod) or _stays_refused(view, pod)
+        ):
             yield pod
 
 
@@ -160,7 +182,7 @@ def _awaited(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
     lacks: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
         for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
-            if may_return(pod) and _is_new(pod, command):
+            if _is_new(pod, command) and may_return(pod):
                 continue  # R1: it has come back, and may do so until the node is gone.
             owner = _owner_of(pod)
             if pod.is_deleting and owner not in lacks:
@@ -199,7 +221,8 @@ def _is_between_pods(view: View, owner: MovedOwner) -> bool:
     if owner.kind != STATEFUL_SETS.kind:
         return False
     pods = view.pods_of(owner.uid)
-    return len(pods) < settling.wanted_by(view, owner) and all(pod.is_ready for pod in pods)
+    is_short = len(pods) < settling.wanted_by(view, owner)
+    return is_short and all(pod.is_ready and not pod.is_deleting for pod in pods)
 
 
 def _is_new(pod: Pod, command: Disruption) -> bool:
@@ -217,8 +240,11 @@ def _is_refused(view: View, pod: Pod) -> bool:
     return answer is not None and answer.problem is not None
 
 
-def _is_held(view: View, pod: Pod) -> bool:
-    """It was refused, and not by a budget that would let it go by now."""
+def _stays_refused(view: View, pod: Pod) -> bool:
+    """It was refused, and not by a budget that would let it go by now.
+
+    Only equal pods wait for one whose budget has recovered: they may be under the same budget.
+    """
     answer = view.answer(Asked.EVICTION, pod.uid)
     if answer is None or answer.problem is None:
         return False

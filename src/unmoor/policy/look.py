@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 EXPLAINED_PLACES_MAX = 2_000
 """So many nodes are gone through in one look to say why pods have no place, each time all of them:
 about half a millisecond for each."""
-REHEARSED_MAX = 100_000
+SCORES_PER_LOOK_MAX = 100_000
 """Once a look has scored so many pairs of a pod and a node, it begins no further rehearsal."""
 
 
@@ -57,7 +57,7 @@ class Look:
         self.is_simulated = False
         """True once a method has asked for the simulation."""
         self._explained = 0
-        self.scores_left = REHEARSED_MAX
+        self.scores_left = SCORES_PER_LOOK_MAX
         """What rehearsals may still spend; then commands go by the packing alone."""
         self.totals: Mapping[str, tuple[float, float]] | None = None
         """Price and disruption of all nodes by provisioner, once they were added up (3.11)."""

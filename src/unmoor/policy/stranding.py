@@ -56,43 +56,41 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
         waves = waves_of(view, going, plan.placements, is_by_size=is_for_price)
         if why := _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave]):
             return Refused(Reason.NO_PLACE, why)
-    if not (is_small and (has_peers or is_for_price)):
-        return None
-    played, why = precedence.of_plan(look, going, plan, is_by_size=is_for_price), ""
-    if has_peers:
-        usual = played or _as_usual(look, simulation, removal, is_by_size=is_for_price)
-        why = _separated(simulation, removal, usual, is_for_price=is_for_price)
-    if played and is_for_price:
-        why = why or _crowded_out(played) or _tied_down(played)
-    return Refused(Reason.NO_PLACE, why) if why else None
+    played = precedence.of_plan(look, going, plan, is_by_size=True) if is_for_price else None
+    if has_peers and is_small:
+        anyway = played or _played(look, simulation, removal, is_by_size=is_for_price)
+        if why := _separated(simulation, removal, anyway, is_for_price=is_for_price):
+            return Refused(Reason.NO_PLACE, why)
+    if played is not None and played.left:
+        return Refused(Reason.NO_PLACE, _crowded_out(played.left[0]))
+    if tied := next(filter(has_new_claim, played.binding.returned if played else ()), None):
+        return Refused(Reason.NO_PLACE, _tied_down(tied))
+    return None
 
 
-def _as_usual(look: Look, simulation: Simulation, removal: Removal, *, is_by_size: bool) -> Played:
+def _played(look: Look, simulation: Simulation, removal: Removal, *, is_by_size: bool) -> Played:
+    """Whatever the look has spent; with ``unmoor.rehearsal`` off, in the usual order."""
     going, coming = [one.node.name for one in removal.nodes], replacements(simulation, removal.plan)
     rehearsal = Rehearsal(look, going, (), look.usage, coming, is_by_size=is_by_size)
-    return precedence.best_order(rehearsal, removal.plan.placements, Search.NEVER).played
+    return precedence.best_order(rehearsal, removal.plan.placements, Search.IF_STRANDED).played
 
 
-def _crowded_out(played: Played) -> str:
-    if not played.left:
-        return ""
+def _crowded_out(pod: Pod) -> str:
     return (
-        f"pod {'/'.join(played.left[0].key)} would stay Pending: all pods fit if they are packed, "
+        f"pod {'/'.join(pod.key)} would stay Pending: all pods fit if they are packed, "
         "but kube-scheduler, which binds one at a time, is expected to leave it no place in any "
         "order of eviction that was tried; more free room on nodes that are up would allow this, "
         "or unmoor.rehearsal off if your scheduler packs"
     )
 
 
-def _tied_down(played: Played) -> str:
+def _tied_down(pod: Pod) -> str:
     """A volume is made where the scheduler means to bind its pod, also on a node that goes."""
-    for pod in filter(has_new_claim, played.binding.returned):
-        return (
-            f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so "
-            "kube-scheduler is expected to have its new ephemeral volume made for a node that "
-            "goes; remove its toleration of node.kubernetes.io/unschedulable"
-        )
-    return ""
+    return (
+        f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so "
+        "kube-scheduler is expected to have its new ephemeral volume made for a node that "
+        "goes; remove its toleration of node.kubernetes.io/unschedulable"
+    )
 
 
 def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:

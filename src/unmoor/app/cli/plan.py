@@ -148,10 +148,7 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
         with _option("--at"):
             what_if.go_to(world, asked.at)
     with status_line() as show:
-        found = report.plan_of(world, world.moment, scope, show)
-        if found.is_complete and (asked.edits or asked.deletions or asked.images):
-            show("planning without the what-if")
-            found = _with_baseline(found, survey, scope, asked.at)
+        found = report.plan_of(world, world.moment, scope, show, _unedited(survey, asked))
     notes = pool_edits.notes_after(survey, world)
     needless = controller_note(survey.controller)  # the plan has a field for that
     kept = tuple(line for line in notes if line != needless)
@@ -177,12 +174,13 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
     )
 
 
-def _with_baseline(found: document.Plan, survey: Survey, scope: Scope, at: str) -> document.Plan:
+def _unedited(survey: Survey, asked: _Asked) -> Projection | None:
+    if not (asked.edits or asked.deletions or asked.images):
+        return None
     world = Projection(survey.store, survey.moment)
-    if at:
-        what_if.go_to(world, at)
-    totals = report.totals_after(world, world.moment, msgspec.structs.replace(scope, deleted=()))
-    return found if totals is None else msgspec.structs.replace(found, baseline=totals)
+    if asked.at:
+        what_if.go_to(world, asked.at)
+    return world
 
 
 def _scope(world: Projection, asked: _Asked) -> Scope:

@@ -127,12 +127,21 @@ def answers(plan: Plan) -> list[Row]:
 
 
 def _effect(plan: Plan) -> Iterator[Row]:
-    if not isinstance(base := plan.baseline, document.Totals):
+    """What the edits of a what-if change in the end; ``--at`` is no edit."""
+    if not isinstance(base := plan.baseline, document.Baseline):
+        if any(not one.startswith("--at") for one in plan.what_if):
+            yield "Its effect", "not known, as this plan or the one without the edit is cut short"
         return
-    old, new = base.price_per_hour, plan.after.price_per_hour
-    price = saving(plan, None if old is None or new is None else old - new)
-    without = f"the plan without it, which ends with {counted(base.nodes, 'node')}"
-    yield "Its effect", f"{price} compared with {without}"
+    old, new = base.after.price_per_hour, plan.after.price_per_hour
+    if old is None or new is None or base.after.unpriced_nodes != plan.after.unpriced_nodes:
+        ends, change = counted(base.after.nodes, "node"), None
+    else:
+        ends, change = monthly(old * HOURS_PER_MONTH), old - new
+    text = f"against the same plan without the edit, which ends at {ends}: {saving(plan, change)}"
+    if more := base.more_pods_without_node:
+        pods = counted(abs(more), "more pod" if more > 0 else "fewer pod")
+        text += f"; leaves {pods} without a node"
+    yield "Its effect", text + "; a longer --wait may change that" * (not base.is_final)
 
 
 def _arriving(plan: Plan) -> Iterator[Row]:
@@ -281,7 +290,9 @@ def worth(plan: Plan, blocker: document.Blocker) -> str:
     if blocker.saving_per_month is None:
         return "saving unknown (no price)"
     if blocker.saving_per_month < 0:
-        return f"no saving: without it the plan ends {monthly(-blocker.saving_per_month)} higher"
+        return (
+            f"no saving: with it lifted the plan ends {monthly(-blocker.saving_per_month)} higher"
+        )
     if blocker.saving_per_month == 0:
         return "no saving by itself"
     amount = f"{'' if blocker.is_simulated else 'at most '}{monthly(blocker.saving_per_month)}"

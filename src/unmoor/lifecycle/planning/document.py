@@ -148,6 +148,18 @@ class Totals(Part):
     price_per_month: float | None
 
 
+class Baseline(Part):
+    """How the plan ends without --set, --delete and --image, and with all other options.
+
+    With them, morePodsWithoutNode more pods are left without a node, or fewer. It isFinal unless
+    either plan could go on after a longer --wait.
+    """
+
+    after: Totals
+    more_pods_without_node: int
+    is_final: bool
+
+
 class Bound(Part):
     """No consolidation ends below this price. It is found by linear-program, or by resources."""
 
@@ -234,9 +246,9 @@ class Plan(Part):
 
     It isComplete when nothing more pays; end says why it ends. It isSafe unless something is
     missing from the input that could forbid a command. With whatIf it is about another cluster than
-    the real one; baseline is then how the plan ends without --set, --delete and --image, if both
-    plans are complete. The controller is what runs the cluster now. The digest is a checksum of the
-    other fields, by which unmoor apply refuses an edited plan.
+    the real one; it then has a baseline, unless either plan is cut short. The controller is what
+    runs the cluster now. The digest is a checksum of the other fields, by which unmoor apply
+    refuses an edited plan.
     """
 
     at: datetime
@@ -250,7 +262,7 @@ class Plan(Part):
     end: str
     arrivals: tuple[Arrival, ...] = ()
     what_if: tuple[str, ...] = ()
-    baseline: Totals | msgspec.UnsetType = msgspec.UNSET
+    baseline: Baseline | msgspec.UnsetType = msgspec.UNSET
     source: str = ""
     controller: str = "unmoor"
     prices: str = "unknown"

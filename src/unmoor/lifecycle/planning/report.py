@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from math import ceil
 from statistics import mean
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from unmoor.engine.sites import Tenants
@@ -37,10 +38,12 @@ def plan_of(
     moment: Moment,
     scope: Scope = Scope(),
     progress: Callable[[str], None] = lambda _: None,
+    unedited: Projection | None = None,
 ) -> document.Plan:
     """Return what unmoor would do from ``moment`` on. ``progress`` is told a line at each stage.
 
-    The view needs the cloud's answer on instance types, and is not changed.
+    The view needs the cloud's answer on instance types, and is not changed. ``unedited``: for a
+    what-if, the cluster without it.
     """
     first = Projection(view, moment)
     sequence = Sequence(Projection(first, moment), scope)
@@ -49,6 +52,10 @@ def plan_of(
     for one in sequence:
         commands.append(one)
         progress(f"command {len(commands)}: {one.method} of {counted(len(one.nodes), 'node')}")
+    baseline = None
+    if unedited is not None and sequence.is_complete:
+        progress("planning without the what-if")
+        baseline = _baseline(unedited, sequence, commands)
     progress("finding the lower bound")
     before = _totals(first)
     return document.Plan(
@@ -62,15 +69,25 @@ def plan_of(
         is_complete=sequence.is_complete,
         end=sequence.end + _rest_of_roll(sequence, commands),
         arrivals=tuple(sequence.arrivals.seen),
+        baseline=baseline or UNSET,
         warnings=tuple(_warnings(first, commands)),
     )
 
 
-def totals_after(view: View, moment: Moment, scope: Scope) -> document.Totals | None:
-    """Return only how a plan leaves the cluster; None when it is cut short."""
-    sequence = Sequence(Projection(view, moment), scope)
-    list(sequence)
-    return _totals(sequence.world) if sequence.is_complete else None
+def _baseline(
+    unedited: Projection, edited: Sequence, commands: list[document.Command]
+) -> document.Baseline | None:
+    plain = Sequence(unedited, replace(edited.scope, deleted=()))
+    more = _without_node(edited, commands) - _without_node(plain, list(plain))
+    if not plain.is_complete:
+        return None
+    return document.Baseline(_totals(plain.world), more, plain.is_final and edited.is_final)
+
+
+def _without_node(ended: Sequence, commands: list[document.Command]) -> int:
+    """The pods that are still pending, and those that were evicted with nowhere to go."""
+    lost = sum(risk.kind is document.RiskKind.NO_PLACE for one in commands for risk in one.risks)
+    return lost + len(provisionable.find(ended.world, ended.world.moment).pending)
 
 
 def _totals(world: Projection) -> document.Totals:

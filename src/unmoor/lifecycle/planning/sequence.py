@@ -77,6 +77,8 @@ class Sequence:
         self.world, self.scope = world, scope
         self.end = ""
         self.is_complete = False
+        self.is_final = False
+        """It is complete, and no longer wait would change that."""
         self.verdicts: tuple[Verdict, ...] = ()
         """What the methods say of the nodes that are left."""
         self.caches = caches or Caches()
@@ -132,7 +134,8 @@ class Sequence:
                 break
             self.world.pass_time(wait_s)
         self.is_complete, self.verdicts, self.end = True, proposal.verdicts, "nothing more pays"
-        if idle_s < inf:
+        self.is_final = idle_s == inf
+        if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
             self.end += f" for the next {minutes}; raise --wait to plan beyond that"
         return None

@@ -120,8 +120,8 @@ def _recounted(budget: PodDisruptionBudget) -> PodDisruptionBudget:
     given = [one for one in (spec.min_available, spec.max_unavailable) if one is not None]
     if len(given) != 1:
         raise WhatIfError(
-            f"{called}: one of spec.minAvailable and spec.maxUnavailable must be set; --set the "
-            "other one to null"
+            f"{called}: exactly one of spec.minAvailable and spec.maxUnavailable must be set; "
+            "--set the other one to null"
         )
     if not (given[0] >= 0 if isinstance(given[0], int) else _PERCENT.fullmatch(given[0])):
         raise WhatIfError(f'{called}: "{given[0]}" is no number of pods: write 2, or 50%')
