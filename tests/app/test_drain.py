@@ -80,6 +80,7 @@ async def test_a_node_is_emptied_under_its_budget_and_stays_cordoned(cluster: Cl
     assert not cordoned(cluster, "b")
 
 
+@pytest.mark.slow
 async def test_a_held_node_is_exit_code_1_names_the_budget_and_leaves_the_rest_alone(
     cluster: Cluster,
 ) -> None:
@@ -165,6 +166,7 @@ async def test_a_timeout_that_no_drain_can_keep_is_refused(
     assert not cordoned(cluster, "a")
 
 
+@pytest.mark.slow
 async def test_whoever_has_not_seen_the_pods_claims_nothing(cluster: Cluster) -> None:
     cluster.hung.add("Pod")
 
@@ -235,6 +237,7 @@ async def test_a_rehearsal_writes_nothing_and_asks_the_server(cluster: Cluster) 
     assert not cordoned(cluster, "a")
 
 
+@pytest.mark.slow
 async def test_pods_that_others_refuse_to_evict_are_named_before_the_first_goes(
     cluster: Cluster,
 ) -> None:
@@ -288,6 +291,7 @@ async def test_a_rehearsal_is_exit_code_1_when_a_pod_would_be_held(cluster: Clus
     assert err == "unmoor: pods would be held on a; nothing was written\n"
 
 
+@pytest.mark.slow
 async def test_a_reader_that_has_enough_is_no_error_of_ours(cluster: Cluster) -> None:
     await cluster.deployment("web", 2, available=2)
     await ready(cluster, 2)

@@ -99,6 +99,7 @@ async def test_a_plugin_that_prints_something_else_is_told_what_to_print(
 
 
 @pytest.mark.parametrize("more", [(), ("--dry-run",)])
+@pytest.mark.slow
 async def test_a_drain_of_a_lost_node_points_to_the_rescue(
     cluster: Cluster, more: tuple[str, ...]
 ) -> None:

@@ -305,6 +305,7 @@ async def test_what_a_dump_defines_is_served(tmp_path: Path) -> None:
     assert cluster.errors == ""
 
 
+@pytest.mark.slow
 async def test_a_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) -> None:
     """No other cluster has Instances, or Machines that are unmoor's already.
 

@@ -95,6 +95,7 @@ def test_a_person_may_name_every_node_in_one_command() -> None:
 
 
 @pytest.mark.parametrize("deadline_s", [None, 20.0])
+@pytest.mark.slow
 def test_a_node_may_have_as_many_pods_as_a_cluster_has_nodes(deadline_s: float | None) -> None:
     """A node that stands for another cluster has. ``deadline_s``: all at once past their time."""
     crowd = [pod(f"p-{number:04}", grace_s=60) for number in range(MANY)]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from tests.scenarios import objects
 from tests.scenarios.virtual import NAMESPACE, QUICK
 from unmoor.cloud.catalogue import ec2_types
@@ -70,6 +72,7 @@ class SoldOut:
             await unmoor.stop()
 
 
+@pytest.mark.slow
 def test_an_hour_without_stock_is_no_storm_and_ends_when_there_is_some() -> None:
     story = SoldOut()
     run(story.play())
