@@ -29,7 +29,7 @@ def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> N
     assert abs(found.error) <= TOLERANCE
 
 
-@pytest.mark.parametrize("seed", [527, 536, 1030, 2048, 2174, 3202, 3286])
+@pytest.mark.parametrize("seed", [527, 536, 1030, 2048, 2174, 3202, 3286, 4513, 5120])
 def test_pods_are_evicted_in_the_order_that_was_rehearsed(tmp_path: Path, seed: int) -> None:
     """Otherwise the run of each of these ends at another price."""
     assert Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare().is_equal

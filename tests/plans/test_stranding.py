@@ -81,6 +81,27 @@ def test_another_moved_pod_takes_the_room_beside_a_peer_that_stays(
     assert "web-0 would stay Pending" in why if is_held else not why
 
 
+@pytest.mark.parametrize(
+    ("tolerations", "on_down", "is_held"),
+    [
+        ([{"operator": "Exists"}], "0", True),
+        ([{"operator": "Exists"}], "4", True),
+        ([], "0", False),
+        ([{"operator": "Exists"}], "15", False),
+    ],
+    ids=["tolerates everything", "a tie", "tolerates nothing", "prefers another node"],
+)
+def test_a_pod_would_be_bound_to_a_node_that_is_down(
+    tmp_path: Path, tolerations: list[JSON], on_down: str, *, is_held: bool
+) -> None:
+    down = kept("down", "m5.4xlarge")
+    down["spec"]["taints"] = [{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]
+    down["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    others = pod("x-0", "a", "4"), pod("y-0", "down", on_down), pod("z-0", "old", "8", "")
+    why = why_old_stays(tmp_path, down, *others, pod("web-0", "old", tolerations=tolerations))
+    assert "web-0 would not start again" in why and "node down" in why if is_held else not why
+
+
 def test_a_returning_pod_would_have_its_new_volume_made_for_the_node_that_goes(
     tmp_path: Path,
 ) -> None:

@@ -152,6 +152,8 @@ class Binding:
         self.given_up: dict[Key, tuple[str, ...]] = {}
         self.returned: list[Pod] = []
         """Those that land on a drained node first."""
+        self.lost: dict[Key, str] = {}
+        """Those that may land on a node that is down, and that node; ``placements`` has another."""
 
     def bind_all(
         self, waves: list[list[Pod]], batch_of: Callable[[Pod], tuple[int, int]] = _at_once
@@ -176,14 +178,21 @@ class Binding:
         return left_pending([*waiting, *self.returned], self._bind) if self.returned else waiting
 
     def _returns(self, pod: Pod) -> bool:
-        """R1: it lands on a node that is drained, so it gets a lasting place after all others."""
+        """R1: it lands on a node that is drained, so it gets a lasting place after all others.
+
+        It is noted if it may land on a node that is down instead: chance decides a tie.
+        """
         if not may_return(pod):
             return False
         wish = self._during.wish_of(pod)
         if not (sites := takers(wish, self._during)):
             return False
         totals = totals_of(len(sites), scores_of(wish, sites, self._during))
-        return sites[totals.index(max(totals))].name not in self._after.sites
+        most, staying = max(totals), self._after.sites
+        best = [one.name for one, total in zip(sites, totals, strict=True) if total == most]
+        if down := [name for name in best if name in staying and staying[name].place.is_going]:
+            self.lost[pod.key] = down[0]
+        return best[0] not in staying
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
         wish = self._after.wish_of(pod)
@@ -191,7 +200,8 @@ class Binding:
         if is_early and self._depends_on_others(wish):
             meanwhile = {one.name for one in takers(wish, self._during)}
             # Required affinity must still hold when the drained nodes are gone.
-            among = lasting if self._is_strict or wish.near else self._after.sites
+            up = (name for name, one in self._after.sites.items() if not one.place.is_going)
+            among = lasting if self._is_strict or wish.near else up
             allowed = [name for name in among if name in meanwhile]
         if (node := self._best(wish, allowed)) is None:
             return False

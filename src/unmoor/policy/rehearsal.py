@@ -18,6 +18,7 @@ from unmoor.engine.scene import Place
 from unmoor.engine.scheduler.floor import Floor, Usage
 from unmoor.engine.sites import Standing, given_value
 from unmoor.model import kinds, names, taint
+from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import drain
@@ -67,7 +68,7 @@ class Rehearsal:
         places = [_schedulable(look.view, one, coming.launched) for one in there]
         places += [some[0] for some in coming.variants.values()]
         self._after = [one for one in places if one.name not in going]
-        self._during = [_during_drain(one, going, tainted) for one in places]
+        self._during = [_during_drain(look.view, one, going, tainted) for one in places]
 
     def play(
         self, waves: list[list[Pod]], *, is_reversed: bool = False, is_strict: bool = False
@@ -162,7 +163,16 @@ def _is_hurried(look: Look, name: str) -> bool:
     return drain.is_hurried(view, view.pods_on(name), drain.allowed_s(view, node, look.moment))
 
 
-def _during_drain(place: Place, going: Container[str], tainted: Container[str]) -> Place:
+def is_down(node: Node) -> bool:
+    """True for a node that stays and is not Ready: it takes tolerant pods, and starts none."""
+    return not (node.is_ready or node.is_deleting)
+
+
+def _during_drain(
+    view: View, place: Place, going: Container[str], tainted: Container[str]
+) -> Place:
+    if (node := view.node(place.name)) is not None and is_down(node) and node.name not in going:
+        place = replace(place, is_going=False, taints=node.spec.taints)
     if not place.is_up and any(not pod.node_name for pod in place.pods):
         # Room that is kept for pending pods counts for no spread and no affinity yet.
         place = replace(place, pods=tuple(pod for pod in place.pods if pod.node_name))

@@ -4,8 +4,9 @@ The simulation proves that some placement exists. kube-scheduler binds one pod a
 put a peer where the pod that needs it by required affinity cannot follow, or fill the room beside
 it. So such a removal is played once more by the default scores, without steering taints, up to
 ``NODES_MAX`` nodes. A PodDisruptionBudget may keep the peer on its cordoned node. And a pod that is
-Pending only because of a moved pod may take its place first. What is only done for the price is
-rehearsed whatever its pods require (``precedence``).
+Pending only because of a moved pod may take its place first. One that tolerates every taint may be
+bound to a node that is down. What is only done for the price is rehearsed whatever its pods require
+(``precedence``).
 
 Must not: know any method.
 """
@@ -28,8 +29,17 @@ from unmoor.model.snapshot import View
 from unmoor.policy import drain, precedence, provisionable
 from unmoor.policy.binding import NODES_MAX, Binding, has_new_claim, waves_of
 from unmoor.policy.look import Look
+from unmoor.policy.pods import may_return
 from unmoor.policy.precedence import Search
-from unmoor.policy.rehearsal import Played, Rehearsal, cordoned, expected, once_bound, replacements
+from unmoor.policy.rehearsal import (
+    Played,
+    Rehearsal,
+    cordoned,
+    expected,
+    is_down,
+    once_bound,
+    replacements,
+)
 from unmoor.policy.removal import Refused, Removal
 from unmoor.policy.simulation import Simulation
 from unmoor.policy.verdict import Reason
@@ -57,10 +67,12 @@ def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None
         if why := _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave]):
             return Refused(Reason.NO_PLACE, why)
     played = precedence.of_plan(look, going, plan, is_by_size=True) if is_for_price else None
-    if has_peers and is_small:
+    if is_small and (has_peers or _may_be_lost(view, moved)):
         anyway = played or _played(look, simulation, removal, is_by_size=is_for_price)
         if why := _separated(simulation, removal, anyway, is_for_price=is_for_price):
             return Refused(Reason.NO_PLACE, why)
+        if anyway.binding.lost and view.settings.rehearsal:
+            return Refused(Reason.NO_PLACE, _lost(*min(anyway.binding.lost.items())))
     if played is not None and played.left:
         return Refused(Reason.NO_PLACE, _crowded_out(played.left[0]))
     if tied := next(filter(has_new_claim, played.binding.returned if played else ()), None):
@@ -73,6 +85,18 @@ def _played(look: Look, simulation: Simulation, removal: Removal, *, is_by_size:
     going, coming = [one.node.name for one in removal.nodes], replacements(simulation, removal.plan)
     rehearsal = Rehearsal(look, going, (), look.usage, coming, is_by_size=is_by_size)
     return precedence.best_order(rehearsal, removal.plan.placements, Search.IF_STRANDED).played
+
+
+def _may_be_lost(view: View, moved: Sequence[Pod]) -> bool:
+    return any(map(may_return, moved)) and any(map(is_down, view.all(kinds.NODES).values()))
+
+
+def _lost(pod: Key, node: str) -> str:
+    return (
+        f"pod {'/'.join(pod)} would not start again: it tolerates the taints of node {node}, which "
+        "is not Ready, and kube-scheduler is expected to bind it there; repair or delete that "
+        "node, or narrow the pod's tolerations"
+    )
 
 
 def _crowded_out(pod: Pod) -> str:
