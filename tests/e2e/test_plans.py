@@ -15,7 +15,7 @@ from tests.plans.referee.review import review
 pytestmark = pytest.mark.e2e
 
 
-@pytest.mark.parametrize("seed", [*range(16), 46, 83, 440, 467, 1802])  # these once differed
+@pytest.mark.parametrize("seed", [*range(16), 46, 83, 440, 467, 1802, 6014])  # these once differed
 def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int) -> None:
     found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=True).compare()
     assert found.planned

@@ -11,8 +11,11 @@ from tests.lifecycle.driver import World
 from tests.lifecycle.pending import APART, made, planned, provisioner, waiting
 from tests.lifecycle.rows import PROVISIONING
 from unmoor.model import names
-from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.base import ObjectMeta
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.pod import Pod
+from unmoor.model.scheduling import ClaimSpec
+from unmoor.model.storage import PersistentVolumeClaim, StorageClass
 from unmoor.policy.deferral import LIMIT_S
 
 CHOOSY = waiting(spec={"affinity": near("db", names.ZONE)})
@@ -73,5 +76,28 @@ def test_a_pod_that_a_limit_kept_out_does_not_wait() -> None:
     assert not made(world)
     world.put(builders.disruption(phase=DisruptionPhase.DELETING))
     world.put(provisioner())
+    world.run(PROVISIONING, for_s=RETRY_S)
+    assert len(made(world)) == 1
+
+
+@pytest.mark.parametrize(("is_moved", "at_once"), [(True, 0), (False, 1)])
+def test_a_moved_pod_gets_a_machine_only_once_its_claim_has_had_time(
+    at_once: int, *, is_moved: bool
+) -> None:
+    pod = waiting(spec={"volumes": [{"name": "data", "ephemeral": {}}]})
+    pod = builders.changed(pod, metadata__creation_timestamp=builders.NOW)
+    disk = StorageClass(
+        metadata=ObjectMeta(name="disk"),
+        provisioner="csi",
+        volume_binding_mode="WaitForFirstConsumer",
+    )
+    its = (builders.changed(builders.owner("Pod", pod.name), uid=pod.uid),)
+    meta = ObjectMeta(name="web-1-data", namespace="shop", owner_references=its)
+    claim = PersistentVolumeClaim(metadata=meta, spec=ClaimSpec(storage_class_name="disk"))
+    owner = builders.REPLICA_SET
+    moved = MovedOwner(kind=owner.kind, namespace="shop", name=owner.name, uid=owner.uid, ready=1)
+    command = builders.disruption(phase=DisruptionPhase.DELETING)
+    world = planned(pod, disk, claim, builders.changed(command, spec__moved=(moved,) * is_moved))
+    assert len(made(world)) == at_once
     world.run(PROVISIONING, for_s=RETRY_S)
     assert len(made(world)) == 1

@@ -253,6 +253,7 @@ def _without_premature(view: View, plan: Plan, wanting: Wanting, moment: Moment)
     successor is pending soon, and gets its machine then.
     """
     queued = {pod.key for pod in wanting.leaving if eviction_order.is_queued(view, pod, moment)}
+    queued |= {pod.key for pod in wanting.pending if deferral.awaits_claim(view, pod, moment)}
     needed = tuple(one for one in plan.machines if not queued.issuperset(one.pods))
     return msgspec.structs.replace(plan, machines=needed)
 

@@ -1,9 +1,10 @@
-"""Which pods that had no place are not planned again while a command moves others?
+"""For which pending pods is it too early to buy a machine while a command moves pods?
 
 A pod that other pods keep out, by affinity or topology spread, may seem to have a place while those
-are between two nodes. A machine that is bought for it then stays empty.
+are between two nodes. And a moved pod is Unschedulable until its ephemeral volume has a claim. A
+machine that is bought for either stays empty.
 
-Must not: defer a pod that the command may have moved, or any pod for longer than ``LIMIT_S``.
+Must not: defer any pod for longer than ``LIMIT_S``, or a moved one for longer than ``CLAIM_S``.
 """
 
 from __future__ import annotations
@@ -19,11 +20,15 @@ from unmoor.model.base import Object
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import FIRST, Moment
+from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
+from unmoor.policy.binding import has_new_claim
 from unmoor.policy.provisionable import Wanting, left_out
 
 LIMIT_S = 120.0
 """So long after it was last found to have no place, a pod is planned again whatever moves."""
+CLAIM_S = 5.0
+"""By then an ephemeral volume's claim is made, and the scheduler has tried its pod again."""
 BY_OTHERS = frozenset({Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY, Constraint.SPREAD})
 
 
@@ -52,6 +57,15 @@ def without_deferred(
         pending=tuple(pod for pod in wanting.pending if pod.uid not in deferred),
         verdicts=(*wanting.verdicts, *(left_out(pod, why) for pod in deferred.values())),
     )
+
+
+def awaits_claim(view: View, pod: Pod, moment: Moment) -> bool:
+    """True for a moved pod that the scheduler may have refused only for lack of its new claim."""
+    owner = pod.metadata.controller
+    if not (owner and has_new_claim(pod) and moment.is_recent(_born(pod), CLAIM_S)):
+        return False
+    running = (one for one in view.sorted(DISRUPTIONS) if one.is_running)
+    return any(moved.uid == owner.uid for one in running for moved in one.moved)
 
 
 def _is_moving(view: View, command: Disruption, moment: Moment) -> bool:
