@@ -94,11 +94,13 @@ class Trial:
 
     ``is_bound``: the scheduler binds as planned. ``is_warm``: the controller first runs for six
     minutes without disrupting, and the plan is made then; otherwise the controller has never seen
-    the cluster, and starts when the plan is made.
+    the cluster, and starts when the plan is made. ``luck``: the seed of delays and new names.
     """
 
-    def __init__(self, survey: Survey, *, is_bound: bool, is_warm: bool = True) -> None:
-        self.survey, self.is_bound, self.is_warm = survey, is_bound, is_warm
+    def __init__(
+        self, survey: Survey, *, is_bound: bool, is_warm: bool = True, luck: int = 1
+    ) -> None:
+        self.survey, self.is_bound, self.is_warm, self.luck = survey, is_bound, is_warm, luck
         self.plan: list[document.Command] = []
         self.arrivals: list[document.Arrival] = []
         self.commands: dict[str, Disruption] = {}
@@ -112,7 +114,7 @@ class Trial:
 
     async def _play(self, scope: Scope) -> Comparison:
         quiet = {"unmoor.quietAfterStart": f"{WARM_UP_S - POLL_S}s"} if self.is_warm else {}
-        world = self.world = Restored(self.survey, settings=quiet)
+        world = self.world = Restored(self.survey, seed=self.luck, settings=quiet)
         if self.is_bound:
             world.scheduler = _AsPlanned(self)
         async with world:

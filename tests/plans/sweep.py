@@ -24,6 +24,7 @@ def main() -> None:
     parser.add_argument("--pending", action="store_true", help="keep the pending pods")
     parser.add_argument("--cold", action="store_true", help="the controller has not run before")
     parser.add_argument("--wait", type=float, default=WAIT_S, help="as for plan, in seconds")
+    parser.add_argument("--luck", type=int, default=1, help="the seed of delays and new names")
     given, counts = parser.parse_args(), Counter[str]()
     for seed in range(given.first, given.first + given.seeds):
         if given.nodes:
@@ -32,7 +33,7 @@ def main() -> None:
             items = random_dump(seed, has_pending=given.pending)
         with TemporaryDirectory() as directory:
             survey = surveyed(Path(directory), *items)
-        trial = Trial(survey, is_bound=given.bound, is_warm=not given.cold)
+        trial = Trial(survey, is_bound=given.bound, is_warm=not given.cold, luck=given.luck)
         try:
             found = trial.compare(Scope(wait_s=given.wait))
         except TimeoutError as error:
@@ -46,7 +47,8 @@ def main() -> None:
         counts.update(name for name in held if held[name])
         counts.update(f"begins with {one.method}" for one in found.planned[:1])
         missed = ", ".join(name for name in held if not held[name]) or "nothing"
-        sys.stdout.write(f"seed {seed}: price {found.error:+.1%}, differs: {missed}\n")
+        price = f"ends at {found.run_price:.4f} USD/h ({found.error:+.1%})"
+        sys.stdout.write(f"seed {seed}: {price}, differs: {missed}\n")
         sys.stdout.flush()
     sys.stdout.write(f"of {given.seeds}: {dict(counts)}\n")
 
