@@ -4,7 +4,7 @@ A pod that other pods keep out, by affinity or topology spread, may seem to have
 are between two nodes. And a moved pod is Unschedulable until its ephemeral volume has a claim. A
 machine that is bought for either stays empty.
 
-Must not: defer any pod for longer than ``LIMIT_S``, or a moved one for longer than ``CLAIM_S``.
+Must not: pass over a pod that was last planned more than ``LIMIT_S`` ago.
 """
 
 from __future__ import annotations
