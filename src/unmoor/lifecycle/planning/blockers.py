@@ -88,11 +88,11 @@ def ranked(
             steps = len(freed[cause]) + 1 if ended.scope.prices_all else looks
             scope = replace(ended.scope, deleted=(), steps=steps)
             # That wait ends for all nodes; a narrower search would find other commands.
-            if not (ended.is_complete and cause.name == RESPECT):
+            if not (is_wait := ended.is_complete and cause.name == RESPECT):
                 scope = replace(scope, nodes=frozenset(freed[cause]))
             lapsed = _setting(RESPECT, 0.0)
             more = Sequence(
-                _lifted(world, [lapsed, *lifts[cause]]), scope, ended.caches, is_scored=False
+                _lifted(world, [lapsed, *lifts[cause]]), scope, ended.caches, is_scored=is_wait
             )
             savings = [one.saving_per_hour for one in more]
             looks -= len(savings) + 1
