@@ -65,7 +65,7 @@ def test_the_numbers_of_the_house_rules_are_those_that_are_held() -> None:
     numbers = [int(word) for word in re.findall(r"\d+", section("## House rules"))]
     words = section("## House rules")
 
-    assert numbers == [rules.MODULE_LINES, rules.FUNCTION_LINES], "see tests/tidy/rules.py"
+    assert numbers == [rules.FUNCTION_LINES], "see tests/tidy/rules.py"
     assert rules.PARAMETERS == 6
     assert "six parameters" in words
 

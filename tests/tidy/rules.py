@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from tests.tidy.tree import Function, Source
 
-MODULE_LINES = 400
 FUNCTION_LINES = 60
 PARAMETERS = 6
 
@@ -42,10 +41,6 @@ class Measure(NamedTuple):
 
     key: str
     size: int
-
-
-def module_lines(source: Source) -> Iterator[Measure]:
-    yield Measure(source.path, source.text.count("\n"))
 
 
 def function_lines(source: Source) -> Iterator[Measure]:

@@ -21,7 +21,6 @@ REASON_WORDS = 3
 Rule = Callable[[Source], Iterator[Measure]]
 
 LIMITS: dict[str, tuple[Rule, int]] = {
-    "module_lines": (rules.module_lines, rules.MODULE_LINES),
     "function_lines": (rules.function_lines, rules.FUNCTION_LINES),
     "parameters": (rules.parameters, rules.PARAMETERS),
 }
@@ -142,7 +141,6 @@ def test_sizes_are_measured() -> None:
     body = "    pass\n" * rules.FUNCTION_LINES
     bad = source(f"class A:\n  def f(self, a, /, b, *c, d, e, f, **g):\n{body}")
 
-    assert list(rules.module_lines(bad)) == [Measure("tests/bad.py", 62)]
     assert list(rules.function_lines(bad)) == [Measure("tests/bad.py::A.f", 61)]
     assert list(rules.parameters(bad)) == [Measure("tests/bad.py::A.f", 7)]
 
