@@ -1,8 +1,8 @@
 import pytest
 
 from unmoor.cloud.catalogue import ec2_types
-from unmoor.cloud.ec2_capacity import GIB, MIB
 from unmoor.model import names
+from unmoor.model.ec2_capacity import GIB, MIB
 from unmoor.model.instance import InstanceType
 
 TYPES = {one.name: one for one in ec2_types()}

@@ -15,9 +15,8 @@ from importlib import resources as files
 
 import msgspec
 
-from unmoor.cloud import ec2_capacity
-from unmoor.cloud.ec2_capacity import AddressablePods, DataSheet
-from unmoor.model import names
+from unmoor.model import ec2_capacity, names
+from unmoor.model.ec2_capacity import AddressablePods, DataSheet
 from unmoor.model.instance import InstanceType, Offering
 
 DEVICE_RESOURCES = {"gpu": names.GPU, "accelerator": names.NEURON}
@@ -95,6 +94,7 @@ def _instance_type(name: str, family: _Family, row: _Row, catalogue: _Catalogue)
         labels=_labels(name, row, family.arch, catalogue.region) | _device_labels(family, row),
         price_book=list_name(),
         spot_book=f"{list_name()}, {SPOT_NOTE}",
+        data_sheet=sheet,
     )
 
 

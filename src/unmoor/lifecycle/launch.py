@@ -31,7 +31,7 @@ from unmoor.lifecycle.effects import (
     say,
 )
 from unmoor.lifecycle.step import Step, spoken
-from unmoor.model import names, resources
+from unmoor.model import names, node_class, resources
 from unmoor.model.instance import CloudInstance, LaunchRequest, OfferingName
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import MACHINE_LAUNCHED, Machine
@@ -43,7 +43,7 @@ from unmoor.model.requirement import Requirement, RequirementError
 from unmoor.model.selection import wish_of
 from unmoor.model.snapshot import View
 from unmoor.model.validation import Findings
-from unmoor.policy import heartbeat, made_from, no_shows
+from unmoor.policy import heartbeat, made_from, no_shows, stock
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MESSAGE_CHARS_MAX = 300
@@ -122,7 +122,7 @@ def phase_of(view: View, machine: Machine, lost: int, moment: Moment) -> Phase:
     assert answer.problem is not None
     if answer.problem.kind is ProblemKind.INSUFFICIENT_CAPACITY:
         return OutOfCapacity(answer.problem)
-    is_open = answer.problem.kind in _SAYS_NOTHING
+    is_open = answer.problem.kind in _SAYS_NOTHING or answer.problem.keeps_token
     number = _number_of(machine)
     until = answer.again_at(_back_off_s(view, lost if is_open else number))
     if moment.mono < until:
@@ -163,6 +163,9 @@ def advance(view: View, machine: Machine, lost: int, moment: Moment) -> Step[int
             return Step(effects=(_number(machine, number),))
         case Launching(token):
             avoid = no_shows.avoided_by(view, machine.provisioner_name, moment)
+            avoid += tuple(
+                OfferingName(*name.rsplit(" ", 2)) for name in stock.sold_out(view, moment)
+            )
             return _launch(view, machine, token, lost, avoid)
         case Waiting(until, problem):
             return _waiting(machine, until, problem, lost, moment)
@@ -217,6 +220,8 @@ def _launch(
         tags={names.PROVISIONER_NAME: machine.provisioner_name},
         avoid=avoid,
         template=None if template is None else wish_of(template),
+        node_class=node_class.from_template(template, spec.kubelet),
+        taints=(*spec.taints, *spec.startup_taints),
     )
     launch = Launch(
         machine=ref_of(machine),

@@ -141,7 +141,9 @@ def aws_node_template() -> JSON:
     )
     image = form.object_of(id=form.string(), name=form.string(), requirements=form.requirements())
     status = form.object_of(
-        subnets=form.list_of(form.object_of(id=form.string(), zone=form.string())),
+        subnets=form.list_of(
+            form.object_of(id=form.string(), zone=form.string(), zoneID=form.string())
+        ),
         securityGroups=form.list_of(form.object_of(id=form.string(), name=form.string())),
         amis=form.list_of(image),
     )

@@ -13,9 +13,12 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.model import resources
+from unmoor.model.ec2_capacity import DataSheet
 from unmoor.model.names import CAPACITY_TYPE, INSTANCE_TYPE, SPOT, ZONE
+from unmoor.model.node_class import NodeClass
 from unmoor.model.resources import Resources
 from unmoor.model.selection import Wish
+from unmoor.model.taint import Taint
 
 PRICE_LEAST, PRICE_MOST = 1e-9, 1e9
 """USD per hour: no price book has less or more, whatever share of a price it counts."""
@@ -69,6 +72,8 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     allocatable: dict[str, int] = {}
     price_usd_per_h: float | None = None
     price_book: str = ""
+    sold_out: tuple[OfferingName, ...] = ()
+    """From a launch: the offerings that had no capacity before this one succeeded."""
 
     def __post_init__(self) -> None:
         """Whatever a cloud says, its prices can be said."""
@@ -124,6 +129,8 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     price_book: str = ""
     spot_book: str = ""
+    data_sheet: DataSheet | None = None
+    """The hardware, from which a node class derives capacity. None: the amounts above are fixed."""
 
     def __post_init__(self) -> None:
         """Whatever a cloud says, amounts can be added up."""
@@ -179,3 +186,6 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Taken only if there is nothing else."""
     template: Wish | None = None
     """The selectors of its node template: image, subnet and security groups follow from them."""
+    node_class: NodeClass = NodeClass()
+    taints: tuple[Taint, ...] = ()
+    """Taints and startup taints that the node registers with."""

@@ -89,6 +89,7 @@ class Subnet(Struct):
 
     id: str = ""
     zone: str = ""
+    zone_id: str = field(default="", name="zoneID")
 
 
 class SecurityGroup(Struct):

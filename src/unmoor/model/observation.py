@@ -102,6 +102,8 @@ class Problem(msgspec.Struct, frozen=True):
     code: int = 0
     retry_after_s: float | None = None
     sold_out: tuple[OfferingName, ...] = ()
+    keeps_token: bool = False
+    """A launch failed before the cloud checked its token."""
 
 
 class Answer(msgspec.Struct, Generic[T], frozen=True):

@@ -326,7 +326,9 @@ class Interpreter:
     async def _launch(self, effect: Launch) -> Problem | None:
         token = effect.request.token
         problem = await self._ask(Asked.LAUNCH, token, lambda cloud: cloud.create(effect.request))
-        for name in map(str, problem.sold_out if problem is not None else ()):
+        answer = self._store.answer(Asked.LAUNCH, token)
+        outcome = problem or (answer and answer.result)
+        for name in map(str, outcome.sold_out if outcome else ()):
             times = stock.times_refused(self._store, name, self._clock.now())
             self._answer(Asked.STOCK_OUT, name, times, None)
         if effect.owner is not None:

@@ -73,19 +73,27 @@ class Unreachable(PortError):
     """Timeout or broken connection: nobody knows whether the request was carried out."""
 
 
+CloudErrorKind: TypeAlias = Literal[
+    "not-found", "insufficient-capacity", "rate-limited", "invalid", "failed"
+]
+
+
 class CloudError(PortError):
     """The cloud refused; nothing was done. ``kind`` says how, ``message`` in its own words.
 
     ``sold_out``: with "insufficient-capacity", of which offerings there is none, as far as known.
+    ``keeps_token``: a launch failed before the cloud checked its token, so an earlier call with
+    that token may have succeeded. The launch is retried with the same token.
     """
 
     def __init__(
         self,
-        kind: Literal["not-found", "insufficient-capacity", "rate-limited", "invalid", "failed"],
+        kind: CloudErrorKind,
         message: str,
         *,
         retry_after_s: float | None = None,
         sold_out: tuple[OfferingName, ...] = (),
+        keeps_token: bool = False,
     ) -> None:
         """Keep what the cloud said."""
         super().__init__(f"{kind}: {message}")
@@ -93,6 +101,7 @@ class CloudError(PortError):
         self.message = message
         self.retry_after_s = retry_after_s
         self.sold_out = sold_out
+        self.keeps_token = keeps_token
 
 
 class Query(msgspec.Struct, frozen=True):

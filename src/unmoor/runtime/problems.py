@@ -49,7 +49,9 @@ def problem_of(error: PortError, ref: Ref | None = None) -> Problem:
             return Problem(kind, error.message, error.code, error.retry_after_s)
         case CloudError():
             kind = _KIND_OF_CLOUD.get(error.kind, ProblemKind.FAILED)
-            return Problem(kind, error.message, 0, error.retry_after_s, error.sold_out)
+            return Problem(
+                kind, error.message, 0, error.retry_after_s, error.sold_out, error.keeps_token
+            )
         case _:
             return Problem(ProblemKind.UNKNOWN, str(error) or type(error).__name__)
 

@@ -83,6 +83,12 @@ class DataSheet(msgspec.Struct, frozen=True, kw_only=True):
     disk_bytes: int = DISK_BYTES
     devices: dict[str, int] = {}
     """GPUs and accelerators, by the name of their resource."""
+    instance_store_bytes: int = 0
+    """Local NVMe storage, all disks together."""
+    max_volumes: int | None = None
+    """EBS volumes that pods can attach, beside the root volume. None: unknown."""
+    branch_interfaces: int = 0
+    """Pod ENIs that its trunk interface supports."""
 
 
 class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unmoor.cloud.ec2_capacity import (
+from unmoor.model import node_template
+from unmoor.model.aws_settings import AWSSettings
+from unmoor.model.ec2_capacity import (
     AMI_FAMILIES,
     GIB,
     MIB,
@@ -14,8 +16,6 @@ from unmoor.cloud.ec2_capacity import (
     Interfaces,
     amounts,
 )
-from unmoor.model import node_template
-from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.kubelet import KubeletConfiguration
 
 PLAIN = DataSheet(arch="amd64", vcpus=4, memory_mib=16384, network=Interfaces(4, 15))

@@ -1,0 +1,1 @@
+"""The AWS provider. Only ``client`` imports the SDK."""

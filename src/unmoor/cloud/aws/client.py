@@ -1,0 +1,180 @@
+"""The AWS SDK behind two calls, with rate limits, paging, assumed roles and port errors."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from typing import Any, Self
+
+import aiohttp
+from aiobotocore.config import AioConfig
+from aiobotocore.credentials import (
+    AioAssumeRoleCredentialFetcher,
+    AioDeferredRefreshableCredentials,
+)
+from aiobotocore.session import AioSession
+from botocore import exceptions, xform_name
+
+from unmoor import __version__
+from unmoor.cloud.aws import errors
+from unmoor.model.aws_settings import AWSSettings
+from unmoor.model.base import JSON
+from unmoor.runtime.bucket import TokenBucket
+from unmoor.runtime.ports import Clock, CloudError, PortError, Unreachable
+
+MAX_ATTEMPTS = 3
+MAX_CONNECTIONS = 50
+CONNECT_TIMEOUT_S = 5
+READ_TIMEOUT_S = 30
+"""Longer than the 20 s of an SQS long poll."""
+DESCRIBE_RATE = (10, 50)
+MUTATE_RATE = (5, 50)
+"""Calls per second and burst, for each EC2 action: EC2's smallest default buckets. They are shared
+with everything else in the account, so throttling can still occur."""
+
+_CREDENTIAL_ERRORS = (
+    exceptions.NoCredentialsError,
+    exceptions.PartialCredentialsError,
+    exceptions.CredentialRetrievalError,
+    exceptions.TokenRetrievalError,
+    exceptions.SSOError,
+)
+
+
+class AwsClient:
+    """Calls AWS in one region. Raises CloudError (``errors.AwsError`` for a code) or Unreachable.
+
+    Credentials and endpoints come from the SDK's usual environment and files.
+    """
+
+    def __init__(
+        self, settings: Callable[[], AWSSettings], clock: Clock, *, region: str = ""
+    ) -> None:
+        """Resolve the region; nothing is sent yet. ``settings`` returns the current settings."""
+        self._settings = settings
+        self._clock = clock
+        self._base = AioSession()
+        try:
+            # botocore ignores AWS_REGION, which is the variable that EKS sets.
+            self.region: str = (
+                region or os.environ.get("AWS_REGION") or self._base.get_config_variable("region")
+            )
+        except exceptions.BotoCoreError as error:
+            raise CloudError("invalid", f"{error}; check AWS_PROFILE and ~/.aws/config") from None
+        if not self.region:
+            raise CloudError("invalid", "no AWS region is configured; set AWS_REGION")
+        self._sessions: dict[tuple[str, float], AioSession] = {}
+        self._clients: dict[tuple[AioSession, str, str], Any] = {}
+        self._buckets: dict[str, TokenBucket] = {}
+        self._creating = asyncio.Lock()
+        self._open = AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        """Return the client."""
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Close all connections."""
+        await self._open.aclose()
+
+    async def call(self, action: str, *, region: str = "", **parameters: Any) -> JSON:
+        """Call an action by its IAM name, as in ``ec2:DescribeSubnets``."""
+        service, _, operation = action.partition(":")
+        if service == "ec2":
+            await self._wait_for_rate_limit(operation)
+        try:
+            client = await self._client(service, region or self.region)
+            response: JSON = await getattr(client, xform_name(operation))(**parameters)
+        except Exception as error:  # noqa: BLE001 - the SDK has no common base class
+            # No chaining: a traceback of the SDK may show the request, and with it user data.
+            raise _port_error(action, error) from None
+        return response
+
+    async def paginate(
+        self, action: str, key: str, *, region: str = "", **parameters: Any
+    ) -> list[Any]:
+        """Return the items under ``key`` of all pages. One failed page fails the whole call."""
+        items: list[Any] = []
+        while True:
+            page = await self.call(action, region=region, **parameters)
+            items += page.get(key, ())
+            if not page.get("NextToken"):
+                return items
+            parameters["NextToken"] = page["NextToken"]
+
+    async def _wait_for_rate_limit(self, operation: str) -> None:
+        if operation not in self._buckets:
+            rate = DESCRIBE_RATE if operation.startswith("Describe") else MUTATE_RATE
+            self._buckets[operation] = TokenBucket(*rate)
+        if delay_s := self._buckets[operation].reserve(self._clock.now().mono):
+            await self._clock.sleep(delay_s)
+
+    async def _client(self, service: str, region: str) -> Any:
+        async with self._creating:
+            session = await self._session()
+            key = (session, service, region)
+            if key not in self._clients:
+                self._clients[key] = await self._open.enter_async_context(
+                    session.create_client(service, region_name=region, config=_config())
+                )
+            return self._clients[key]
+
+    async def _session(self) -> AioSession:
+        """Return the session for the role that the settings name now."""
+        settings = self._settings()
+        if not settings.assume_role_arn:
+            return self._base
+        key = (settings.assume_role_arn, settings.assume_role_duration_s)
+        if key not in self._sessions:
+            source = await self._base.get_credentials()
+            if source is None:
+                raise exceptions.NoCredentialsError
+            fetcher = AioAssumeRoleCredentialFetcher(
+                lambda service, **keys: self._base.create_client(
+                    service, region_name=self.region, config=_config(), **keys
+                ),
+                source,
+                settings.assume_role_arn,
+                extra_args={"RoleSessionName": "unmoor", "DurationSeconds": int(key[1])},
+            )
+            credentials = AioDeferredRefreshableCredentials(
+                fetcher.fetch_credentials, "assume-role"
+            )
+            # The default refreshes 15 minutes early: at every call, for a 15-minute session.
+            credentials._advisory_refresh_timeout = key[1] / 3  # noqa: SLF001 - no public setter
+            credentials._mandatory_refresh_timeout = key[1] / 15  # noqa: SLF001
+            session = AioSession()
+            session._credentials = credentials  # noqa: SLF001
+            self._sessions[key] = session
+        return self._sessions[key]
+
+
+def _config() -> AioConfig:
+    return AioConfig(
+        retries={"mode": "standard", "total_max_attempts": MAX_ATTEMPTS},
+        connect_timeout=CONNECT_TIMEOUT_S,
+        read_timeout=READ_TIMEOUT_S,
+        max_pool_connections=MAX_CONNECTIONS,
+        user_agent_extra=f"unmoor/{__version__}",
+    )
+
+
+def _port_error(action: str, error: Exception) -> PortError:
+    if isinstance(error, exceptions.ClientError):
+        if error.operation_name.startswith("AssumeRole"):
+            action = f"sts:{error.operation_name}"
+        details = error.response.get("Error", {})
+        status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+        return errors.classify(
+            action, details.get("Code") or str(status), details.get("Message") or "", status
+        )
+    if isinstance(error, _CREDENTIAL_ERRORS):
+        return CloudError("failed", f"{action}: {error}; {errors.CREDENTIALS_REMEDY}")
+    if isinstance(error, exceptions.ParamValidationError):
+        fields = "; ".join(line.partition(", value:")[0] for line in str(error).splitlines()[1:])
+        return CloudError("invalid", f"{action}: {fields}")
+    if isinstance(error, exceptions.BotoCoreError | aiohttp.ClientError | OSError):
+        return Unreachable(f"{action}: {str(error) or type(error).__name__}")
+    return Unreachable(f"{action}: unreadable response ({type(error).__name__})")
