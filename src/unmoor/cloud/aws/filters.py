@@ -1,0 +1,60 @@
+"""Converts a node template's selectors to EC2 filters."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from unmoor.cloud.aws import tags
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.model.base import JSON
+from unmoor.model.node_template import ID_FILTERS
+
+WILDCARD = "*"
+PAGE_SIZE = 1000
+_DESCRIBE_CALLS = {
+    "subnet": ("ec2:DescribeSubnets", "Subnets", "subnet-id"),
+    "security-group": ("ec2:DescribeSecurityGroups", "SecurityGroups", "group-id"),
+    "image": ("ec2:DescribeImages", "Images", "image-id"),
+}
+
+
+async def describe(
+    client: AwsClient,
+    resource_type: str,
+    selector: Mapping[str, str],
+    *extra_filters: JSON,
+    **parameters: Any,
+) -> list[JSON]:
+    """Return the resources that match all ids and tags of a selector, and the extra filters."""
+    action, items_key, id_filter = _DESCRIBE_CALLS[resource_type]
+    filters = [_to_filter(key, value, id_filter) for key, value in sorted(selector.items())]
+    items = await client.paginate(
+        action, items_key, Filters=[*filters, *extra_filters], MaxResults=PAGE_SIZE, **parameters
+    )
+    # EC2 does not document how it combines several filters named tag-key.
+    tag_keys = selector.keys() - ID_FILTERS
+    return [item for item in items if tag_keys <= tags.from_api(item.get("Tags", ())).keys()]
+
+
+def to_pattern(value: str) -> str:
+    """Escape a filter value so that ``*`` is its only wildcard."""
+    return re.sub(r"[\\?]", r"\\\g<0>", value)
+
+
+def split_list(value: str) -> list[str]:
+    """Split a comma-separated list of ids or owners."""
+    return [item.strip() for item in value.split(",")]
+
+
+def _to_filter(key: str, value: str, id_filter: str) -> JSON:
+    if key in ID_FILTERS:
+        return {"Name": id_filter, "Values": [_to_literal(item) for item in split_list(value)]}
+    if value == WILDCARD:
+        return {"Name": "tag-key", "Values": [_to_literal(key)]}
+    return {"Name": f"tag:{key}", "Values": [to_pattern(value)]}
+
+
+def _to_literal(value: str) -> str:
+    return to_pattern(value).replace(WILDCARD, rf"\{WILDCARD}")

@@ -1,0 +1,169 @@
+"""Finds the images of an AMI family through SSM, and those of an amiSelector through EC2."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+
+from unmoor.cloud.aws import filters, tags
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.cloud.aws.errors import AwsError
+from unmoor.model import names
+from unmoor.model.base import JSON
+from unmoor.model.node_template import AMI
+from unmoor.model.requirement import DOES_NOT_EXIST, EXISTS, IN, NodeSelectorRequirement
+from unmoor.runtime.ports import CloudError
+
+NAME_KEY = "aws::name"
+OWNERS_KEY = "aws::owners"
+DEFAULT_OWNERS = "self,amazon"
+"""For a search by name: any account can publish an image under any name."""
+ARCHITECTURES = {"x86_64": "amd64", "arm64": "arm64"}
+
+_GPU_COUNT = f"{names.INSTANCE_LABEL_PREFIX}gpu-count"
+_ACCELERATOR_COUNT = f"{names.INSTANCE_LABEL_PREFIX}accelerator-count"
+_VARIANTS = {
+    "standard": (
+        NodeSelectorRequirement(key=_GPU_COUNT, operator=DOES_NOT_EXIST),
+        NodeSelectorRequirement(key=_ACCELERATOR_COUNT, operator=DOES_NOT_EXIST),
+    ),
+    "nvidia": (NodeSelectorRequirement(key=_GPU_COUNT, operator=EXISTS),),
+    "neuron": (NodeSelectorRequirement(key=_ACCELERATOR_COUNT, operator=EXISTS),),
+    "any": (),
+}
+
+_EKS = "/aws/service/eks/optimized-ami/{version}/amazon-linux-%s/recommended/image_id"
+_BOTTLEROCKET = "/aws/service/bottlerocket/aws-k8s-{version}%s/latest/image_id"
+_WINDOWS = (
+    "/aws/service/ami-windows-latest/"
+    "Windows_Server-%s-English-Core-EKS_Optimized-{version}/image_id"
+)
+FAMILY_PARAMETERS: Mapping[str, tuple[tuple[str, str, str], ...]] = {
+    "AL2023": (
+        ("amd64", "standard", _EKS % "2023/x86_64/standard"),
+        ("amd64", "nvidia", _EKS % "2023/x86_64/nvidia"),
+        ("amd64", "neuron", _EKS % "2023/x86_64/neuron"),
+        ("arm64", "standard", _EKS % "2023/arm64/standard"),
+        ("arm64", "nvidia", _EKS % "2023/arm64/nvidia"),
+    ),
+    "AL2": (
+        ("amd64", "standard", _EKS % "2"),
+        ("amd64", "nvidia", _EKS % "2-gpu"),
+        ("amd64", "neuron", _EKS % "2-gpu"),
+        ("arm64", "standard", _EKS % "2-arm64"),
+    ),
+    "Bottlerocket": (
+        ("amd64", "standard", _BOTTLEROCKET % "/x86_64"),
+        ("amd64", "nvidia", _BOTTLEROCKET % "-nvidia/x86_64"),
+        ("amd64", "neuron", _BOTTLEROCKET % "/x86_64"),
+        ("arm64", "standard", _BOTTLEROCKET % "/arm64"),
+        ("arm64", "nvidia", _BOTTLEROCKET % "-nvidia/arm64"),
+    ),
+    "Windows2019": (("amd64", "any", _WINDOWS % "2019"),),
+    "Windows2022": (("amd64", "any", _WINDOWS % "2022"),),
+}
+"""Architecture, variant and SSM parameter. A family's variants do not overlap, so an instance type
+whose variant is missing gets no image instead of another variant's."""
+
+
+def check_family(family: str) -> None:
+    """Raise "invalid" for a family that needs an amiSelector."""
+    if family not in FAMILY_PARAMETERS:
+        raise CloudError(
+            "invalid",
+            f"spec.amiFamily {family} has no default images; "
+            "set spec.amiSelector, or use amiFamily AL2023 or Bottlerocket",
+        )
+
+
+async def find_by_family(client: AwsClient, family: str, version: str) -> tuple[AMI, ...]:
+    """Return the recommended image of each variant that exists for a Kubernetes version."""
+    if not version:
+        raise CloudError(
+            "failed",
+            f"spec.amiFamily {family} needs the cluster's Kubernetes version, which is unknown; "
+            "check aws.clusterName and eks:DescribeCluster, or set spec.amiSelector",
+        )
+    variants = FAMILY_PARAMETERS[family]
+    image_ids: dict[str, str] = {}
+    for parameter in dict.fromkeys(parameter for _, _, parameter in variants):
+        if image_id := await _get_parameter(client, parameter.format(version=version)):
+            image_ids[parameter] = image_id
+    if not image_ids and family == "AL2":
+        raise CloudError(
+            "invalid",
+            f"spec.amiFamily AL2 (the default) has no images for Kubernetes {version}, "
+            "AWS published the last for 1.32; set spec.amiFamily to AL2023 or Bottlerocket",
+        )
+    if not image_ids:
+        return ()
+    described = await _describe(client, {"aws::ids": ",".join(sorted(set(image_ids.values())))})
+    image_names = {image["ImageId"]: image.get("Name", "") for image in described}
+    return tuple(
+        AMI(
+            id=image_ids[parameter],
+            name=image_names[image_ids[parameter]],
+            requirements=(_require(names.ARCH, arch), *_VARIANTS[variant]),
+        )
+        for arch, variant, parameter in variants
+        if image_ids.get(parameter) in image_names
+    )
+
+
+async def find_by_selector(
+    client: AwsClient, selector: Mapping[str, str], now: datetime
+) -> tuple[AMI, ...]:
+    """Return the best image for each set of requirements: not deprecated first, then newest."""
+
+    def rank(image: JSON) -> tuple[bool, str, str, str]:
+        deprecated_at = image.get("DeprecationTime")
+        is_current = not deprecated_at or datetime.fromisoformat(deprecated_at) > now
+        return is_current, image.get("CreationDate", ""), image.get("Name", ""), image["ImageId"]
+
+    best: dict[tuple[NodeSelectorRequirement, ...], AMI] = {}
+    for image in sorted(await _describe(client, selector), key=rank, reverse=True):
+        if image.get("Architecture") in ARCHITECTURES:
+            requirements = tuple(_read_requirements(image))
+            best.setdefault(
+                requirements,
+                AMI(id=image["ImageId"], name=image.get("Name", ""), requirements=requirements),
+            )
+    return tuple(best.values())
+
+
+async def _get_parameter(client: AwsClient, name: str) -> str:
+    try:
+        response = await client.call("ssm:GetParameter", Name=name)
+    except AwsError as error:
+        if error.code == "ParameterNotFound":
+            return ""
+        raise
+    return str(response["Parameter"]["Value"])
+
+
+async def _describe(client: AwsClient, selector: Mapping[str, str]) -> list[JSON]:
+    ids_and_tags = dict(selector)
+    name = ids_and_tags.pop(NAME_KEY, None)
+    # Tags are private to an account, so a search by tags needs no default owners.
+    owners = ids_and_tags.pop(OWNERS_KEY, "") or ("" if name is None else DEFAULT_OWNERS)
+    extra_filters = [{"Name": "state", "Values": ["available"]}]
+    if name is not None:
+        extra_filters.append({"Name": "name", "Values": [filters.to_pattern(name)]})
+    parameters = {"Owners": filters.split_list(owners)} if owners else {}
+    return await filters.describe(
+        client, "image", ids_and_tags, *extra_filters, IncludeDeprecated=True, **parameters
+    )
+
+
+def _read_requirements(image: JSON) -> Iterator[NodeSelectorRequirement]:
+    """Yield the image's architecture, and its tags that are well-known labels."""
+    yield _require(names.ARCH, ARCHITECTURES[image["Architecture"]])
+    image_tags = tags.from_api(image.get("Tags", ()))
+    labels = {names.normalised(key): value for key, value in sorted(image_tags.items())}
+    for key, value in sorted(labels.items()):
+        if key in names.WELL_KNOWN_LABELS and key != names.ARCH:
+            yield _require(key, value)
+
+
+def _require(key: str, value: str) -> NodeSelectorRequirement:
+    return NodeSelectorRequirement(key=key, operator=IN, values=(value,))
