@@ -1,0 +1,37 @@
+"""A fake AWS account on loopback for each test."""
+
+import os
+
+import pytest
+
+from tests.aws import fake
+from unmoor.model.aws_settings import AWSSettings
+
+
+@pytest.fixture(scope="session")
+def aws_server():
+    with fake.serving() as server:
+        yield server
+
+
+@pytest.fixture
+def aws(aws_server, monkeypatch):
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    for name, value in aws_server.env.items():
+        monkeypatch.setenv(name, value)
+    aws_server.reset()
+    return aws_server
+
+
+@pytest.fixture
+def clock(aws):
+    return aws.clock
+
+
+@pytest.fixture
+async def aws_client(clock):
+    from unmoor.cloud.aws.client import AwsClient  # noqa: PLC0415 - the SDK is slow to import
+
+    async with AwsClient(AWSSettings, clock) as client:
+        yield client
