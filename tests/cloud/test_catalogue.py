@@ -1,11 +1,17 @@
-import pytest
+import re
 
-from unmoor.cloud.catalogue import ec2_types
+import pytest
+from msgspec.structs import replace
+
+from unmoor.cloud import catalogue
+from unmoor.cloud.catalogue import all_ec2_types, ec2_types
+from unmoor.cloud.ec2_specs import DESCRIBED_LABELS
 from unmoor.model import names
 from unmoor.model.ec2_capacity import GIB, MIB
 from unmoor.model.instance import InstanceType
 
 TYPES = {one.name: one for one in ec2_types()}
+ALL = {kind.name: kind for kind in all_ec2_types()}
 
 
 def test_it_is_sorted_and_read_once() -> None:
@@ -24,7 +30,7 @@ def test_it_is_sorted_and_read_once() -> None:
             {"t4", "t4g", "a10g", "l4", "l40s", "a100", "h100"},
         ),
         (f"{names.AWS_GROUP}/instance-gpu-count", {"1", "2", "4", "8"}),
-        (f"{names.AWS_GROUP}/instance-accelerator-name", {"inferentia", "trainium"}),
+        (f"{names.AWS_GROUP}/instance-accelerator-name", {"inferentia", "inferentia2", "trainium"}),
     ],
 )
 def test_there_is_something_of_each_kind(label: str, values: set[str]) -> None:
@@ -84,5 +90,80 @@ def check(one: InstanceType) -> None:
         one.labels[names.INSTANCE_CATEGORY],
         one.labels[names.INSTANCE_GENERATION],
     )
-    assert one.labels[names.INSTANCE_FAMILY].startswith(category + generation)
+    assert re.match(rf"{category}(-\d+tb)?{generation}", one.labels[names.INSTANCE_FAMILY])
     assert set(one.labels) <= names.WELL_KNOWN_LABELS
+
+
+def test_the_full_catalogue_is_sorted_and_contains_the_simulated_types():
+    assert list(ALL) == sorted(ALL)
+    assert len(ALL) == 1340
+    assert {name: ALL[name] for name in TYPES} == TYPES
+
+
+def test_every_type_is_sane():
+    for kind in all_ec2_types():
+        check(kind)
+
+
+def test_described_labels_are_exactly_those_that_types_have():
+    assert {key for kind in all_ec2_types() for key in kind.labels} == DESCRIBED_LABELS
+
+
+@pytest.mark.parametrize(
+    ("name", "pods"),
+    [
+        ("p5.48xlarge", 100),
+        ("p4d.24xlarge", 737),
+        ("trn1.32xlarge", 247),
+        ("g6e.48xlarge", 492),
+        ("g6e.24xlarge", 492),
+        ("a1.large", 29),
+    ],
+)
+def test_max_pods_counts_the_default_network_card_only(name, pods):
+    assert ALL[name].capacity["pods"] == pods
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("m5.large", {"hypervisor": "nitro", "network-bandwidth": "750", "local-nvme": None}),
+        ("m5.large", {"cpu-manufacturer": "intel", "cpu-sustained-clock-speed-mhz": "3100"}),
+        ("m5.large", {"ebs-bandwidth": "4750", "encryption-in-transit-supported": "false"}),
+        ("m5.metal", {"hypervisor": None, "capability-flex": "false"}),
+        ("m5d.large", {"local-nvme": "75"}),
+        ("c3.large", {"hypervisor": "xen", "local-nvme": None, "ebs-bandwidth": None}),
+        ("m7i-flex.large", {"capability-flex": "true", "category": "m", "generation": "7"}),
+        ("p6-b200.48xlarge", {"category": "p", "generation": "6", "gpu-name": "b200"}),
+        ("u7in-16tb.224xlarge", {"category": "u", "generation": "7"}),
+        ("p5.48xlarge", {"gpu-memory": "81920", "network-bandwidth": "3200000"}),
+        ("p4d.24xlarge", {"gpu-manufacturer": "nvidia", "network-bandwidth": "400000"}),
+        ("trn1.32xlarge", {"accelerator-manufacturer": "aws", "accelerator-count": "16"}),
+    ],
+)
+def test_labels(name, expected):
+    labels = ALL[name].labels
+    assert {key: labels.get(names.INSTANCE_LABEL_PREFIX + key) for key in expected} == expected
+
+
+def test_data_sheet_has_storage_volumes_pod_enis_and_devices():
+    sheet = ALL["trn1.32xlarge"].data_sheet
+
+    assert sheet.instance_store_bytes == 7600 * 10**9
+    assert (sheet.max_volumes, sheet.branch_interfaces) == (27, 82)
+    assert sheet.devices == {
+        "aws.amazon.com/neuron": 16, "aws.amazon.com/neuroncore": 32, "vpc.amazonaws.com/efa": 8
+    }  # fmt: skip
+    assert ALL["t3.large"].data_sheet.branch_interfaces == 0
+
+
+def test_a_type_without_spot_has_no_spot_offering():
+    offerings = ALL["u7in-16tb.224xlarge"].offerings
+    assert {offering.capacity_type for offering in offerings} == {names.ON_DEMAND}
+
+
+def test_a_type_without_a_price_is_offered_at_an_unknown_price():
+    _, spec = catalogue.load().types[0]
+    kind = catalogue.load().instance_type(replace(spec, name="x1.new"), None)
+
+    assert [offering.price_usd_per_h for offering in kind.offerings] == [None] * 6

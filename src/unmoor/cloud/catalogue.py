@@ -1,135 +1,102 @@
-"""Which machines the simulated cloud sells: 355 real EC2 types, in three zones, with prices.
+"""The bundled catalogue: the EC2 instance types of us-east-1, with on-demand list prices.
 
-The file ``data/ec2-types.json`` holds facts (made by ``hack/catalogue.py``) and one assumption, the
-spot shares, which it names as such. On-demand prices are the same in every zone, as on AWS. Of its
-network interfaces a type has only their sum, the pods that find an address. What a machine has, and
-what of it is left for pods, is what ``ec2_capacity`` says without any kubelet configuration.
-
-Must not: be read before somebody asks, so that no other command pays for it.
+``hack/catalogue.py`` generates ``data/ec2-types.json``, which credits its sources. Spot prices are
+not market data: they are an assumed share of the on-demand price in each zone. The file is read on
+first use, so commands that need no instance types do not pay for it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import cache
-from importlib import resources as files
+from importlib import resources
 
 import msgspec
 
-from unmoor.model import ec2_capacity, names
-from unmoor.model.ec2_capacity import AddressablePods, DataSheet
+from unmoor.cloud.ec2_specs import TypeSpec
+from unmoor.model import names
 from unmoor.model.instance import InstanceType, Offering
 
-DEVICE_RESOURCES = {"gpu": names.GPU, "accelerator": names.NEURON}
-"""Under which name a node offers its devices."""
-DEVICE_MAKERS = {"gpu": "nvidia", "accelerator": "aws"}
+SPOT_NOTE = "spot assumed"
+"""Added to the name of a price book whose spot prices are assumed."""
+SIMULATED_FAMILIES = frozenset(
+    (
+        *("c6a", "c6g", "c6i", "c7a", "c7g", "c7i", "c7i-flex", "c8g", "c8i"),
+        *("m5", "m6a", "m6g", "m6i", "m7a", "m7g", "m7i", "m7i-flex", "m8g", "m8i"),
+        *("r6a", "r6g", "r6i", "r7a", "r7g", "r7i", "r8g", "r8i"),
+        *("t3", "t3a", "t4g"),
+        *("g4dn", "g5", "g5g", "g6", "g6e", "p4d", "p5"),
+        *("inf1", "inf2", "trn1"),
+    )
+)
+"""Fixed, so that a seed produces the same simulated cluster when the catalogue gains families."""
 
 
-class _Row(msgspec.Struct, frozen=True, array_like=True):
-    size: str
-    vcpus: int
-    memory_mib: int
-    max_pods: int
-    on_demand_usd_per_h: float
-    devices: int = 0
+class Catalogue(msgspec.Struct, frozen=True):
+    """The content of the data file. Each type comes with its on-demand price in USD per hour."""
 
-
-class _Family(msgspec.Struct, frozen=True):
-    arch: str
-    types: tuple[_Row, ...]
-    device: str = ""
-    device_name: str = ""
-
-
-class _Catalogue(msgspec.Struct, frozen=True):
     region: str
     as_of: str
-    zones: tuple[str, ...]
     spot_share: dict[str, float] = msgspec.field(name="spot_share_of_on_demand_assumed")
-    families: dict[str, _Family]
+    types: tuple[tuple[float | None, TypeSpec], ...]
+
+    def instance_type(self, spec: TypeSpec, on_demand_usd_per_h: float | None) -> InstanceType:
+        """Return the type with an offering for each zone and capacity type that it supports."""
+        offerings = tuple(
+            Offering(
+                zone=zone,
+                capacity_type=capacity_type,
+                price_usd_per_h=round(on_demand_usd_per_h * share, 5)
+                if capacity_type == names.SPOT and on_demand_usd_per_h
+                else on_demand_usd_per_h,
+            )
+            for zone, share in self.spot_share.items()
+            for capacity_type in spec.capacity_types
+        )
+        book = f"catalogue {self.region} {self.as_of}"
+        return spec.instance_type(
+            self.region, offerings, price_book=book, spot_book=f"{book}, {SPOT_NOTE}"
+        )
 
 
-SPOT_NOTE = "spot assumed"
-"""Beside every figure that may be of a spot price: those of the catalogue are no market's."""
+@cache
+def load() -> Catalogue:
+    """Read the data file."""
+    text = resources.files("unmoor.cloud").joinpath("data/ec2-types.json").read_bytes()
+    return msgspec.json.decode(text, type=Catalogue)
 
 
 def list_name() -> str:
-    """Return what the prices of the catalogue are called: of where, and of when."""
-    catalogue = _catalogue()
+    """Return the name of the catalogue's price book, with its region and date."""
+    catalogue = load()
     return f"catalogue {catalogue.region} {catalogue.as_of}"
 
 
 @cache
-def ec2_types() -> tuple[InstanceType, ...]:
-    """Return every type of the catalogue, sorted by name."""
-    catalogue = _catalogue()
-    made = (
-        _instance_type(name, family, row, catalogue)
-        for name, family in catalogue.families.items()
-        for row in family.types
-    )
-    return tuple(sorted(made, key=lambda one: one.name))
+def all_ec2_types() -> tuple[InstanceType, ...]:
+    """Return every type, sorted by name: what a plan of a real cluster chooses from."""
+    catalogue = load()
+    return tuple(catalogue.instance_type(spec, price) for price, spec in catalogue.types)
 
 
 @cache
-def _catalogue() -> _Catalogue:
-    text = files.files("unmoor.cloud").joinpath("data/ec2-types.json").read_bytes()
-    return msgspec.json.decode(text, type=_Catalogue)
-
-
-def _instance_type(name: str, family: _Family, row: _Row, catalogue: _Catalogue) -> InstanceType:
-    sheet = DataSheet(
-        arch=family.arch,
-        vcpus=row.vcpus,
-        memory_mib=row.memory_mib,
-        network=AddressablePods(row.max_pods),
-        devices={DEVICE_RESOURCES[family.device]: row.devices} if row.devices else {},
-    )
-    amounts = ec2_capacity.amounts(sheet)
-    return InstanceType(
-        name=f"{name}.{row.size}",
-        arch=family.arch,
-        capacity=amounts.capacity,
-        allocatable=amounts.allocatable,
-        offerings=_offerings(row, catalogue),
-        labels=_labels(name, row, family.arch, catalogue.region) | _device_labels(family, row),
-        price_book=list_name(),
-        spot_book=f"{list_name()}, {SPOT_NOTE}",
-        data_sheet=sheet,
+def ec2_types() -> tuple[InstanceType, ...]:
+    """Return the types that the simulated cloud offers, sorted by name."""
+    catalogue = load()
+    return tuple(
+        catalogue.instance_type(spec, price)
+        for price, spec in catalogue.types
+        if spec.family in SIMULATED_FAMILIES
     )
 
 
-def _offerings(row: _Row, catalogue: _Catalogue) -> tuple[Offering, ...]:
-    sold = []
-    for zone in catalogue.zones:
-        price = row.on_demand_usd_per_h
-        spot = round(price * catalogue.spot_share[zone], 5)
-        sold.append(Offering(zone=zone, capacity_type=names.ON_DEMAND, price_usd_per_h=price))
-        sold.append(Offering(zone=zone, capacity_type=names.SPOT, price_usd_per_h=spot))
-    return tuple(sold)
+@cache
+def on_demand_prices() -> Mapping[str, float]:
+    """Return USD per hour by type name, for the types that have a price."""
+    return {spec.name: price for price, spec in load().types if price}
 
 
-def _labels(family: str, row: _Row, arch: str, region: str) -> dict[str, str]:
-    category = family.partition("-")[0].rstrip("abcdefghijklmnopqrstuvwxyz").rstrip("0123456789")
-    return {
-        names.ARCH: arch,
-        names.INSTANCE_TYPE: f"{family}.{row.size}",
-        names.OS: "linux",
-        names.REGION: region,
-        names.INSTANCE_CATEGORY: category,
-        names.INSTANCE_CPU: str(row.vcpus),
-        names.INSTANCE_FAMILY: family,
-        names.INSTANCE_GENERATION: "".join(char for char in family if char.isdigit()),
-        names.INSTANCE_MEMORY: str(row.memory_mib),
-        names.INSTANCE_SIZE: row.size,
-    }
-
-
-def _device_labels(family: _Family, row: _Row) -> dict[str, str]:
-    if not row.devices:
-        return {}
-    prefix = f"{names.INSTANCE_LABEL_PREFIX}{family.device}"
-    return {
-        f"{prefix}-name": family.device_name,
-        f"{prefix}-manufacturer": DEVICE_MAKERS[family.device],
-        f"{prefix}-count": str(row.devices),
-    }
+@cache
+def branch_interfaces() -> Mapping[str, int]:
+    """Return the number of pod ENIs by type name, which no EC2 API reports."""
+    return {spec.name: spec.branch_interfaces for _, spec in load().types}

@@ -192,6 +192,10 @@ _AWS_INSTANCE_LABELS = (
     "accelerator-name",
     "accelerator-manufacturer",
     "accelerator-count",
+    "cpu-manufacturer",
+    "cpu-sustained-clock-speed-mhz",
+    "ebs-bandwidth",
+    "capability-flex",
 )
 INSTANCE_LABEL_PREFIX = f"{AWS_GROUP}/instance-"
 """Labels that tell what a machine's type is like. A type that lacks one has no such thing."""

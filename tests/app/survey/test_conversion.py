@@ -143,7 +143,9 @@ def test_v1_requirements_narrow_the_replacement() -> None:
     a, claim = claimed("a")
     a["metadata"]["labels"][maker] = "intel"
     survey = surveyed(pool({"requirements": wanted}), a, claim, pod("p", "a"))
-    assert offered(survey) == ("m5.xlarge",)
+    labels = [kind.labels for kind in survey.types if kind.name in offered(survey)]
+    assert {(found[names.INSTANCE_CPU], found[maker]) for found in labels} == {("4", "intel")}
+    assert "m5.xlarge" in offered(survey)
     assert "catalogue prices are those of us-east-1, not of eu-west-1" in survey.notes
 
 

@@ -1,6 +1,6 @@
 """Which instance types does a plan choose from, and at what prices?
 
-For a cluster that unmoor runs: those of ``unmoor run``. For any other, the catalogue is moved to
+For a simulated cluster: those of ``unmoor run``. For any other, the catalogue is moved to
 the cluster's zones, and the nodes add their own types, labels and allocatable resources.
 
 Must not: invent a price.
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from unmoor.app import price_books
 from unmoor.app.price_books import Offer
 from unmoor.app.survey import type_file
-from unmoor.cloud.catalogue import ec2_types
+from unmoor.cloud import catalogue
 from unmoor.engine.places import capacity_of
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, Offering
@@ -44,12 +44,14 @@ class Prices:
 
     def offer(self, nodes: Sequence[Node], *, is_ours: bool) -> tuple[Offer, list[str]]:
         """Return what is on sale for a cluster with these nodes, and notes about the prices."""
-        base = ec2_types() if self._has_catalogue else ()
-        if not is_ours:
+        is_simulated = is_ours and not any(node.provider_id.startswith("aws:") for node in nodes)
+        bundled = catalogue.ec2_types if is_simulated else catalogue.all_ec2_types
+        base = bundled() if self._has_catalogue else ()
+        if not is_simulated:
             base = _for_cluster(base, nodes)
         by_name = {one.name: one for one in (*self._book.applied(base), *self._types)}
         types = tuple(by_name[name] for name in sorted(by_name))
-        if not is_ours:
+        if not is_simulated:
             types = tuple(_labelled(types, nodes))
         books = [one.price_book for one in self._types[:1]]
         books += [self._book.full_name] if self._has_catalogue else []
@@ -70,7 +72,7 @@ class Prices:
         if self._book.listed and (idle := self._book.idle(types)):
             yield f"{self._book.name} prices what is not on sale: {named(idle)}"
         if self._has_catalogue and self._book.rest and len(unpriced) < len(nodes):
-            home = ec2_types()[0].labels[names.REGION]
+            home = catalogue.load().region
             if away := tuple(one for one in _values(nodes, names.REGION) if one != home):
                 yield f"catalogue prices are those of {home}, not of {named(away)}"
 
@@ -95,14 +97,12 @@ def _by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
     return found
 
 
-def _for_cluster(
-    catalogue: Sequence[InstanceType], nodes: Sequence[Node]
-) -> tuple[InstanceType, ...]:
+def _for_cluster(listed: Sequence[InstanceType], nodes: Sequence[Node]) -> tuple[InstanceType, ...]:
     seen, zones = _by_type(nodes), _values(nodes, names.ZONE)
-    is_ec2 = any(one.name in seen for one in catalogue) or all(
+    is_ec2 = any(one.name in seen for one in listed) or all(
         node.provider_id.startswith("aws:") for node in nodes
     )
-    types = {one.name: _in_zones(one, zones) for one in catalogue if is_ec2}
+    types = {one.name: _in_zones(one, zones) for one in listed if is_ec2}
     for name, those in seen.items():
         labels = those[0].metadata.labels
         arch = labels.get(names.ARCH, "amd64")
