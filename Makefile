@@ -11,11 +11,21 @@ BIN := $(VENV)/bin
 PY := $(BIN)/python
 STAMP := $(VENV)/.installed
 WORKERS ?= 2
+# End-to-end tests mostly wait, so more of them than there are cores can run at once.
+E2E_WORKERS ?= 3
 SEEDS ?= 1-12
+CI_SEEDS ?= 13-48
 WIDE ?= 1-500
 SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
-SEED := $(or $(SEED),$(shell date +%s))
+SEED ?= 1
+SOAK ?= install system-packages controlplane soak-e2e soak-slow swarm-wide thorough tutorial
+
+# With bytecode files, or each worker compiles all tests again and each subprocess the package.
+PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
+PYTEST_PARALLEL := $(PYTEST) -n $(WORKERS) --dist worksteal
+# The tests of a module share a control plane, so a module stays on one worker.
+PYTEST_E2E := $(PYTEST) -n $(E2E_WORKERS) --dist loadfile --no-loadscope-reorder -rfEs --durations=10
 
 # A copied or moved checkout brings a virtual environment along whose scripts still point to the old
 # place, so the stamp says where it was made.
@@ -29,7 +39,7 @@ endif
 help: ## List these targets
 	@awk 'BEGIN { FS = ":.*## " } \
 	  /^##@ / { printf "\n%s\n", substr($$0, 5) } \
-	  /^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	  /^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
 demo: $(STAMP) ## Play a day of a simulated cluster and watch unmoor work
@@ -54,21 +64,20 @@ swarm-wide: $(STAMP) ## Rehearse 500 seeds (WIDE=1-500) and 60 shutdown worlds; 
 
 ##@ Work on it
 
-# Without compiled files three processes compile all tests, and each command that they run the package.
 .PHONY: test
-test: $(STAMP) ## Run the tests (all but slow, e2e and bench) on WORKERS=2 processes
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(WORKERS) --dist worksteal
+test: $(STAMP) ## Run the quick tests on WORKERS=2 processes
+	@$(PYTEST_PARALLEL) -m quick
 
 .PHONY: test-slow
-test-slow: $(STAMP) ## Run the slow tests: exhaustive searches, planted bugs, processes in real time
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(WORKERS) --dist worksteal -m "slow and not e2e"
+test-slow: $(STAMP) ## Run the slow tests of all tiers: exhaustive searches, planted bugs, subprocesses
+	@$(PYTEST_PARALLEL) -m "not (quick or e2e or bench)"
 
 .PHONY: thorough
-thorough: $(STAMP) ## Thousands of new scenes for the engine (SEED=... repeats), more requests for the HTTP face
+thorough: $(STAMP) ## Thousands of scenes for the engine (SEED=1 picks them), more requests for the HTTP face
 	@echo "make thorough SEED=$(SEED)"
-	@$(BIN)/pytest -n $(WORKERS) --timeout=1800 --hypothesis-profile=thorough --hypothesis-seed=$(SEED) \
+	@$(PYTEST_PARALLEL) --timeout=1800 --hypothesis-profile=thorough --hypothesis-seed=$(SEED) \
 	  tests/engine/test_agreement.py
-	@UNMOOR_SCHEMA_EXAMPLES=25 $(BIN)/pytest -n $(WORKERS) --timeout=1800 -m "not e2e" tests/sim/http/test_from_schemas.py
+	@UNMOOR_SCHEMA_EXAMPLES=25 $(PYTEST_PARALLEL) --timeout=1800 -m "not e2e" tests/sim/http/test_from_schemas.py
 
 .PHONY: fmt
 fmt: $(STAMP) ## Format the code and mend what ruff can mend
@@ -76,7 +85,7 @@ fmt: $(STAMP) ## Format the code and mend what ruff can mend
 	@$(BIN)/ruff check --fix
 
 .PHONY: check
-check: format-check lint types imports docs-check test test-slow swarm-twice ## Run every gate; what must pass before a commit
+check: format-check lint types imports docs-check test ci-slow swarm-twice ## Run every gate; what must pass before a commit
 
 .PHONY: format-check
 format-check: $(STAMP)
@@ -87,7 +96,7 @@ lint: $(STAMP) ## Gate: ruff
 	@$(BIN)/ruff check
 
 .PHONY: types
-types: $(STAMP) ## Gate: mypy, strict, over src, tests and hack
+types: $(STAMP) ## Gate: mypy, strict, over src
 	@$(BIN)/mypy --strict
 
 .PHONY: imports
@@ -138,7 +147,45 @@ ifeq ($(filter true,$(CI))$(shell command -v go 2>/dev/null),)
 else
 	@$(MAKE) --no-print-directory controlplane
 endif
-	@$(BIN)/pytest -m e2e -rs
+	@$(PYTEST_E2E) -m e2e
+
+##@ Stages of .ci/run and make soak
+
+.PHONY: ci-slow
+ci-slow: $(STAMP) ## The slow tests of .ci/run
+	@$(PYTEST_PARALLEL) -m ci_slow
+
+.PHONY: ci-swarm
+ci-swarm: $(STAMP) ## The swarm seeds of .ci/run beyond those of swarm-twice (CI_SEEDS=13-48)
+	@$(BIN)/unmoor swarm --seeds $(CI_SEEDS) --hours 1 --jobs $(WORKERS)
+
+.PHONY: ci-e2e
+ci-e2e: $(STAMP) controlplane ## The end-to-end tests of .ci/run: scenarios, API contracts, commands
+	@$(PYTEST_E2E) -m ci_e2e
+
+.PHONY: soak
+soak: ## Run everything that .ci/run leaves out, past failures (SOAK="stage ..." picks stages)
+	@hack/stages.sh --keep-going $(SOAK)
+
+.PHONY: soak-slow
+soak-slow: $(STAMP) ## Planted bugs, crash points, plan sweeps, generated HTTP requests
+	@$(PYTEST_PARALLEL) -m soak_slow --durations=10
+
+.PHONY: soak-e2e
+soak-e2e: E2E_WORKERS = 4
+soak-e2e: $(STAMP) controlplane ## kube-scheduler comparisons, kubectl, logind, the browser, network faults
+	@$(PYTEST_E2E) -m soak_e2e
+
+.PHONY: install
+install: $(STAMP)
+
+.PHONY: dbus
+dbus:
+	@hack/system-packages.sh dbus
+
+.PHONY: system-packages
+system-packages:
+	@hack/system-packages.sh dbus systemd chromium
 
 ##@ Housekeeping
 

@@ -7,7 +7,7 @@ import pytest
 import structlog
 from hypothesis import settings
 
-from tests import tools
+from tests import tiers, tools
 
 # Of what is imported and collected nothing is garbage, and little of what a test makes while it
 # runs: looking for it at the usual times takes a third of the processor's.
@@ -17,7 +17,7 @@ HERE = Path(__file__).parent
 MISSING = "unmoor_missing_tools"
 
 # Same examples every time: a gate that fails now and then teaches people to press the button again.
-# To look for new ones: `make thorough`, or pytest --hypothesis-profile=default.
+# To look for new ones: `make thorough SEED=$RANDOM`, or pytest --hypothesis-profile=default.
 THOROUGH = "thorough"
 settings.register_profile("gate", derandomize=True, deadline=None)
 settings.register_profile(THOROUGH, max_examples=4000, deadline=None, print_blob=True)
@@ -28,10 +28,14 @@ pytest.register_assert_rewrite("tests.builders")
 
 @pytest.hookimpl(tryfirst=True)  # before -m looks at the marks
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Whatever lies in a directory e2e or bench is marked so, by its author or not."""
+    """Mark tests in an e2e or bench directory as such, then mark every test with its stage."""
+    modules = {path: path.relative_to(HERE) for path in {item.path for item in items}}
     for item in items:
-        for place in {"e2e", "bench"}.intersection(item.path.parent.relative_to(HERE).parts):
+        module = modules[item.path]
+        for place in {"e2e", "bench"}.intersection(module.parts):
             item.add_marker(place)
+        markers = {marker.name for marker in item.iter_markers()}
+        item.add_marker(tiers.stage_of(module, item.name.partition("[")[0], markers))
 
 
 def pytest_collection_finish() -> None:

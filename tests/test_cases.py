@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import re
 import tomllib
 from pathlib import Path
@@ -47,6 +48,7 @@ def order(case: str) -> tuple[bool, str]:
     return "-" in case, re.sub(r"\d+", lambda number: number[0].zfill(3), case)
 
 
+@functools.cache
 def names_in(path: str) -> set[str]:
     module = ast.parse((ROOT / path).read_text())
     kinds = (ast.FunctionDef, ast.AsyncFunctionDef)

@@ -1,6 +1,6 @@
 """The fast engine says what the oracle says, on random scenes with every constraint kind.
 
-A few in every test run, always the same; thousands that nobody has seen in `make thorough`. A
+A few in every test run, always the same; thousands more in `make thorough`. A
 failure is kept as a scene that is written out (``kept``).
 """
 

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Installs programs that tests need with apt-get, unless they are already there.
+#
+#   hack/system-packages.sh [dbus] [systemd] [chromium]
+set -euo pipefail
+
+provide() { # provide <program> <package...>
+  command -v "$1" && return
+  shift
+  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o Acquire::Retries=3)
+  [ "$(id -u)" -eq 0 ] || apt=(sudo "${apt[@]}")
+  "${apt[@]}" update
+  "${apt[@]}" install --no-install-recommends "$@" >/dev/null
+}
+
+for name in "$@"; do
+  case $name in
+    dbus) provide dbus-daemon dbus ;;
+    systemd) provide /lib/systemd/systemd-logind systemd ;;
+    chromium) provide chromium chromium fonts-dejavu-core ;;
+    *) echo "unknown package $name: choose from dbus, systemd and chromium" >&2 && exit 2 ;;
+  esac
+done

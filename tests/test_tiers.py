@@ -1,0 +1,70 @@
+"""Every test has one stage, and every stage runs in exactly one tier."""
+
+import ast
+import re
+from pathlib import Path, PurePosixPath
+
+import pytest
+
+from tests import tiers
+
+TESTS = Path(__file__).parent
+MAKEFILE = (TESTS.parent / "Makefile").read_text()
+CI_SCRIPT = (TESTS.parent / ".ci/run").read_text()
+
+
+def stages_run_by(targets):
+    recipes = dict(re.findall(r"^([\w-]+):.*\n((?:\t.*\n)*)", MAKEFILE, re.MULTILINE))
+    selected = re.findall(r" -m (\w+)", "".join(recipes[target] for target in targets.split()))
+    return [marker for marker in selected if marker in tiers.STAGES]
+
+
+def exists(entry):
+    path, _, function = entry.partition("::")
+    if not function or not (TESTS / path).exists():
+        return (TESTS / path).exists()
+    module = ast.parse((TESTS / path).read_text())
+    return any(getattr(node, "name", None) == function for node in module.body)
+
+
+def test_every_stage_runs_in_exactly_one_tier():
+    ci = re.search(r"stages=\((.*?)\)", CI_SCRIPT, re.DOTALL)[1]
+    soak = re.search(r"^SOAK \?= (.*)", MAKEFILE, re.MULTILINE)[1]
+
+    assert stages_run_by("test") == ["quick"]
+    assert sorted([*stages_run_by(ci), *stages_run_by(soak), "bench"]) == sorted(tiers.STAGES)
+
+
+def test_every_collected_test_has_exactly_one_stage(request):
+    wrong = [
+        item.nodeid
+        for item in request.session.items
+        if len({marker.name for marker in item.iter_markers()} & set(tiers.STAGES)) != 1
+    ]
+
+    assert wrong == [], "stages come from tests/tiers.toml, not from decorators"
+
+
+def test_the_table_lists_existing_tests_once_under_known_stages():
+    assert set(tiers.TABLE) <= set(tiers.STAGES)
+    assert len(tiers.LISTED) == sum(map(len, tiers.TABLE.values()))
+    assert [entry for entry in tiers.LISTED if not exists(entry)] == [], "update tests/tiers.toml"
+
+
+@pytest.mark.parametrize(
+    ("test", "markers", "stage"),
+    [
+        ("new/test_new.py::test_new", set(), "quick"),
+        ("new/test_new.py::test_new", {"slow"}, "ci_slow"),
+        ("new/test_new.py::test_new", {"slow", "e2e"}, "ci_e2e"),
+        ("bench/test_new.py::test_new", {"bench"}, "bench"),
+        ("plans/test_plans_are_legal.py::test_new", set(), "ci_slow"),
+        ("plans/test_plans_are_legal.py::test_new", {"e2e"}, "ci_e2e"),
+        ("plans/test_plans_are_legal.py::test_the_sample", set(), "quick"),
+        ("chaos/e2e/test_new.py::test_new", {"e2e"}, "soak_e2e"),
+    ],
+)
+def test_stage_follows_markers_and_the_most_specific_entry(test, markers, stage):
+    module, function = test.split("::")
+
+    assert tiers.stage_of(PurePosixPath(module), function, markers) == stage
