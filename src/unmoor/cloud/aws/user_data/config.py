@@ -1,0 +1,95 @@
+"""The settings with which a node joins, common to all image families."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from unmoor.cloud.aws.cluster import ClusterInfo
+from unmoor.model.kubelet import KubeletConfiguration
+from unmoor.model.node_class import NodeClass
+from unmoor.model.taint import Taint, merge
+
+_RESERVED_DOMAINS = (".kubernetes.io", ".k8s.io")
+_DNS_ADDRESS_OFFSET = 10
+"""EKS gives the cluster's DNS Service this address of the Service range."""
+_CLUSTER_FIELDS = {
+    "name": ("name", "set aws.clusterName"),
+    "endpoint": ("endpoint", "set aws.clusterEndpoint, or allow eks:DescribeCluster"),
+    "ca_bundle": ("CA bundle", "set aws.clusterCABundle, or allow eks:DescribeCluster"),
+    "service_cidr": ("Service CIDR", "allow eks:DescribeCluster and check aws.clusterName"),
+}
+
+
+class UserDataError(Exception):
+    """User data cannot be rendered. The message gives the field and the remedy."""
+
+
+class JoinConfig(msgspec.Struct, frozen=True, kw_only=True):
+    """``kubelet`` has the final ``max_pods`` and ``cluster_dns``. Labels and taints are sorted."""
+
+    family: str
+    cluster: ClusterInfo
+    labels: dict[str, str]
+    taints: tuple[Taint, ...]
+    kubelet: KubeletConfiguration
+    uses_raid0: bool
+
+    def require(self, *fields: str) -> None:
+        """Raise unless these fields of the cluster are known."""
+        for field in fields:
+            if not getattr(self.cluster, field):
+                title, remedy = _CLUSTER_FIELDS[field]
+                raise UserDataError(
+                    f"spec.amiFamily {self.family} needs the cluster's {title}; {remedy}"
+                )
+
+
+def build_config(
+    node_class: NodeClass,
+    cluster: ClusterInfo,
+    labels: Mapping[str, str],
+    taints: Sequence[Taint],
+    max_pods: int,
+) -> JoinConfig:
+    """Normalize the inputs, so that their order does not change the user data."""
+    kubelet = node_class.kubelet
+    return JoinConfig(
+        family=node_class.ami_family,
+        # Tools wrap base64 in lines.
+        cluster=msgspec.structs.replace(cluster, ca_bundle="".join(cluster.ca_bundle.split())),
+        labels={key: labels[key] for key in sorted(labels) if not _is_reserved(key)},
+        taints=tuple(sorted(merge((), taints), key=lambda taint: taint.identity)),
+        kubelet=msgspec.structs.replace(
+            kubelet, max_pods=max_pods, cluster_dns=kubelet.cluster_dns or _default_dns(cluster)
+        ),
+        uses_raid0=node_class.instance_store_policy == "RAID0",
+    )
+
+
+def as_strings(values: Mapping[str, object]) -> dict[str, str]:
+    """Return a map of the kubelet's configuration, sorted and with numbers as text."""
+    return {key: str(values[key]) for key in sorted(values)}
+
+
+def drop_unset(values: Mapping[str, object]) -> dict[str, object]:
+    """Remove None and empty collections. Zero and false are settings."""
+    return {key: value for key, value in values.items() if value not in (None, "", {}, [])}
+
+
+def _is_reserved(label: str) -> bool:
+    """A kubelet may not set most labels of these domains; registration adds them to the Node."""
+    domain, slash, _ = label.partition("/")
+    return bool(slash) and f".{domain}".endswith(_RESERVED_DOMAINS)
+
+
+def _default_dns(cluster: ClusterInfo) -> tuple[str, ...]:
+    """Without an address, the AL2 and Windows scripts guess one from the VPC's range."""
+    if cluster.dns_ip:
+        return (cluster.dns_ip,)
+    try:
+        return (str(ipaddress.ip_network(cluster.service_cidr)[_DNS_ADDRESS_OFFSET]),)
+    except (ValueError, IndexError):
+        return ()
