@@ -14,7 +14,6 @@ from typing import Any
 import msgspec
 
 from unmoor.model import ec2_capacity, names
-from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.ec2_capacity import DataSheet, Interfaces
 from unmoor.model.instance import InstanceType, Offering
 
@@ -133,11 +132,10 @@ class TypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         *,
         price_book: str,
         spot_book: str,
-        settings: AWSSettings = AWSSettings(),
     ) -> InstanceType:
         """Return the type with the capacity that it has under the default node class."""
         sheet = self.data_sheet()
-        amounts = ec2_capacity.amounts(sheet, settings=settings)
+        amounts = ec2_capacity.amounts(sheet)
         return InstanceType(
             name=self.name,
             arch=self.arch,

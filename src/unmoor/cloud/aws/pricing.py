@@ -1,0 +1,164 @@
+"""Fetches on-demand and spot prices, and falls back to the bundled catalogue without them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.cloud import catalogue
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.model import names
+from unmoor.model.instance import Offering
+
+GET_PRODUCTS = "pricing:GetProducts"
+SPOT_PRICE_HISTORY = "ec2:DescribeSpotPriceHistory"
+
+OnDemandPrices: TypeAlias = Mapping[str, float]
+"""USD per hour by instance type."""
+SpotPrices: TypeAlias = Mapping[tuple[str, str], float]
+"""USD per hour by instance type and zone."""
+
+_OTHER_CURRENCY = ("cn-", "eusc-")
+_NO_PRICE_LIST = (*_OTHER_CURRENCY, "us-gov-", "us-iso", "eu-isoe-")
+_PRICE_LIST_REGIONS = {"eu": "eu-central-1", "ap": "ap-south-1"}
+_LINUX = {
+    "operatingSystem": "Linux",
+    "preInstalledSw": "NA",
+    "capacitystatus": "Used",
+    "marketoption": "OnDemand",
+}
+_PRODUCT_FAMILIES = (
+    {"tenancy": "Shared", "productFamily": "Compute Instance"},
+    {"tenancy": "Dedicated", "productFamily": "Compute Instance (bare metal)"},
+)
+
+
+class _Attributes(msgspec.Struct, rename="camel"):
+    instance_type: str
+
+
+class _Product(msgspec.Struct):
+    attributes: _Attributes
+
+
+class _Dimension(msgspec.Struct, rename="camel"):
+    price_per_unit: dict[str, str]
+
+
+class _Term(msgspec.Struct, rename="camel"):
+    price_dimensions: dict[str, _Dimension]
+
+
+class _Terms(msgspec.Struct, rename="pascal"):
+    on_demand: dict[str, _Term]
+
+
+class _PriceListItem(msgspec.Struct):
+    product: _Product
+    terms: _Terms
+
+
+class RegionPrices(msgspec.Struct, frozen=True):
+    """The prices of a region. An empty table has not been fetched, and its fallback applies."""
+
+    region: str
+    on_demand: OnDemandPrices
+    spot: SpotPrices
+
+    @property
+    def price_book(self) -> str:
+        """Where the on-demand prices come from."""
+        return f"AWS {self.region}" if self.on_demand else catalogue.list_name()
+
+    @property
+    def spot_book(self) -> str:
+        """Where the spot prices come from."""
+        if not self.spot:
+            return f"{self.price_book}, {catalogue.SPOT_NOTE}"
+        source = "spot market" if self.on_demand else f"spot market {self.region}"
+        return f"{self.price_book}, {source}"
+
+    def offering(self, instance_type: str, zone: str, capacity_type: str) -> Offering:
+        """Price an offering. A spot pool that the market does not list is unavailable."""
+        price = (self.on_demand or catalogue.on_demand_prices()).get(instance_type)
+        is_available = True
+        if capacity_type == names.SPOT and self.spot:
+            price = self.spot.get((instance_type, zone))
+            is_available = price is not None
+        elif capacity_type == names.SPOT and price:
+            # The same share in every zone: an assumed difference must not move nodes.
+            price = round(price * max(catalogue.load().spot_share.values()), 5)
+        return Offering(
+            zone=zone, capacity_type=capacity_type, price_usd_per_h=price, is_available=is_available
+        )
+
+
+def has_price_list(region: str) -> bool:
+    """Check that the Price List API serves this region's prices in USD."""
+    return not region.startswith(_NO_PRICE_LIST)
+
+
+def has_usd_spot_prices(region: str) -> bool:
+    """Check the currency of the spot price history, which the response does not name."""
+    return not region.startswith(_OTHER_CURRENCY)
+
+
+async def fetch_on_demand(client: AwsClient) -> OnDemandPrices:
+    """Return the Linux list prices of the client's region. Unreadable items are skipped."""
+    prices: dict[str, float] = {}
+    for family in _PRODUCT_FAMILIES:
+        items = await client.paginate(
+            GET_PRODUCTS,
+            "PriceList",
+            region=_PRICE_LIST_REGIONS.get(client.region.partition("-")[0], "us-east-1"),
+            ServiceCode="AmazonEC2",
+            MaxResults=100,
+            Filters=[
+                {"Type": "TERM_MATCH", "Field": field, "Value": value}
+                for field, value in ({"regionCode": client.region} | _LINUX | family).items()
+            ],
+        )
+        for text in items:
+            prices |= _parse_item(text)
+    return prices
+
+
+async def fetch_spot(client: AwsClient, now: datetime) -> SpotPrices:
+    """Return the newest Linux spot price of each instance type and zone."""
+    records = await client.paginate(
+        SPOT_PRICE_HISTORY,
+        "SpotPriceHistory",
+        ProductDescriptions=["Linux/UNIX", "Linux/UNIX (Amazon VPC)"],
+        StartTime=now,
+        MaxResults=1000,
+    )
+    return {
+        (record.get("InstanceType", ""), record.get("AvailabilityZone", "")): price
+        for record in sorted(records, key=lambda record: record.get("Timestamp", now))
+        if (price := _parse_price(record.get("SpotPrice", "")))
+    }
+
+
+def _parse_item(text: str) -> dict[str, float]:
+    try:
+        item = msgspec.json.decode(text, type=_PriceListItem)
+    except msgspec.DecodeError:
+        return {}
+    return {
+        item.product.attributes.instance_type: price
+        for term in item.terms.on_demand.values()
+        for dimension in term.price_dimensions.values()
+        if (price := _parse_price(dimension.price_per_unit.get("USD", "")))
+    }
+
+
+def _parse_price(text: str) -> float | None:
+    """AWS writes zero where it has no price."""
+    try:
+        price = float(text)
+    except ValueError:
+        return None
+    return price if price > 0 else None
