@@ -28,8 +28,12 @@ def just(seconds: float) -> Any:
     return builders.NOW - timedelta(seconds=seconds)
 
 
-def test_t149_a_machine_whose_instance_is_gone_goes() -> None:
-    world = World(machine(conditions=(condition(MACHINE_LAUNCHED, since=just(20)),)))
+@pytest.mark.parametrize(("age_s", "states"), [(20, [InstanceState.TERMINATED]), (300, [])])
+def test_t149_a_machine_whose_instance_is_gone_goes(age_s, states) -> None:
+    world = World(
+        machine(conditions=(condition(MACHINE_LAUNCHED, since=just(age_s)),)),
+        instances=[instance(state=state) for state in states],
+    )
     world.run(GARBAGE, MACHINE, for_s=5)
 
     assert world.names("Machine") == []

@@ -96,7 +96,8 @@ def test_t126_without_capacity_the_machine_goes() -> None:
     assert world.names("Machine") == []
     event = world.events("InsufficientCapacityError")[0]
     assert event.is_warning
-    assert event.message.endswith("...")
+    assert "..." in event.message
+    assert len(event.message) < 350
     assert [f.labels["reason"] for f in world.facts if f.name == "machines_terminated"] == [
         "insufficient_capacity"
     ]

@@ -287,6 +287,7 @@ OURS = {
     "launch_backoff_s": 1,
     "launch_backoff_most_s": 60,
     "link_again_s": 10,
+    "instance_visibility_s": 300,
     "heartbeat_s": 120,
     "instance_look_s": 5,
     "terminate_again_s": 5,

@@ -22,6 +22,7 @@ SETTINGS = {
     "cadence__instanceGcStart": "1s",
     "cadence__instanceGc": "2s",
     "cadence__instanceGcGrace": "3s",
+    "cadence__instanceVisibility": "3s",
     "cadence__evictionBackoff": "50ms",
     "cadence__evictionBackoffMost": "1s",
     "cadence__eventDedupe": "1s",

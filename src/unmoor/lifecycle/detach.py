@@ -9,6 +9,7 @@ Must not: detach anything.
 
 from __future__ import annotations
 
+from unmoor.lifecycle.whereabouts import proves_absence
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
@@ -48,7 +49,8 @@ def stranded(view: View, node: Node, moment: Moment) -> tuple[str, ...]:
         return ()
     if not taint_record.taints_of(node):
         answer = view.instance(node.provider_id)
-        is_unprovable = answer is not None and answer.is_missing and not view.identity.has_fencing
+        is_absent = answer is not None and proves_absence(view, answer, node.provider_id)
+        is_unprovable = is_absent and not view.identity.has_fencing
         is_held = not view.settings.out_of_service or taint_record.why_held(view, node, moment)
         if is_unprovable or is_held:
             return ()

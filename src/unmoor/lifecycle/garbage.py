@@ -21,11 +21,12 @@ import msgspec
 
 from unmoor.lifecycle import roll_call
 from unmoor.lifecycle.effects import AnyEffect, Observe, Terminate, adopt, retire, say_all
-from unmoor.lifecycle.launch import given_up, token_of
+from unmoor.lifecycle.launch import given_up
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.whereabouts import (
     is_disputed,
     is_going,
+    proves_absence,
     refused,
     told_again_at,
 )
@@ -137,9 +138,11 @@ def _machines_without_instance(view: View, listed: Listed, moment: Moment) -> li
             steps.append(Step[Memory](effects=(look,)))
         elif is_disputed(view, machine.provider_id, moment):
             disputed.append(machine)
-        elif answer.is_missing or (answer.result is not None and answer.result.state.is_going):
+        elif proves_absence(view, answer, machine.provider_id) or (
+            answer.result is not None and answer.result.state.is_going
+        ):
             steps.append(_collect_machine(machine, moment))
-        elif answer.problem is not None:
+        elif answer.problem is not None and not answer.is_missing:
             why = f"is instance {machine.provider_id} there?"
             look = Observe(asked=Asked.INSTANCE, subject=machine.provider_id, why=why)
             told = roll_call.unanswered(ref_of(machine), Method.LIFECYCLE, look, answer.problem)
@@ -216,7 +219,7 @@ def _instances_without_machine(view: View, listed: Listed, moment: Moment) -> li
 def _live_tokens(view: View) -> frozenset[str]:
     """Return the attempts of all machines, ours or not, that no instance is known to be of."""
     machines = view.all(MACHINES).values()
-    tokens = {token_of(machine) for machine in machines if not machine.provider_id}
+    tokens = {machine.launch_token for machine in machines if not machine.provider_id}
     return frozenset(tokens - {""})
 
 

@@ -19,7 +19,7 @@ from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.lifecycle import conditions
+from unmoor.lifecycle import conditions, whereabouts
 from unmoor.lifecycle.effects import (
     AnyEffect,
     Fact,
@@ -48,6 +48,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 MESSAGE_CHARS_MAX = 300
 """A cloud's error may be pages long (spec 6.1)."""
+_MESSAGE_HEAD_CHARS = 100
 
 _NUMBER = re.compile("[0-9]{1,18}")
 _SAYS_NOTHING = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS})
@@ -101,17 +102,16 @@ class Copying(msgspec.Struct, frozen=True):
 Phase: TypeAlias = Numbering | Launching | Waiting | OutOfCapacity | Linking | Unlinked | Copying
 
 
-def token_of(machine: Machine) -> str:
-    """Return the token of the current attempt, "" before the first."""
-    number = machine.metadata.annotations.get(names.LAUNCH_ATTEMPT, "")
-    return f"{machine.uid}-{number}" if number else ""
+def may_have_launched(problem: Problem) -> bool:
+    """True when an instance may exist under the token although the launch call failed."""
+    return problem.kind in _SAYS_NOTHING or problem.keeps_token
 
 
 def phase_of(view: View, machine: Machine, lost: int, moment: Moment) -> Phase:
     """Read the phase of a machine that is not launched yet. ``lost``: answers lost in a row."""
     if linked := machine.linked_to:
         return _linked_phase(view, linked, moment)  # T125
-    token = token_of(machine)
+    token = machine.launch_token
     if not token:
         return Numbering(1)
     answer = view.answer(Asked.LAUNCH, token)
@@ -122,7 +122,7 @@ def phase_of(view: View, machine: Machine, lost: int, moment: Moment) -> Phase:
     assert answer.problem is not None
     if answer.problem.kind is ProblemKind.INSUFFICIENT_CAPACITY:
         return OutOfCapacity(answer.problem)
-    is_open = answer.problem.kind in _SAYS_NOTHING or answer.problem.keeps_token
+    is_open = may_have_launched(answer.problem)
     number = _number_of(machine)
     until = answer.again_at(_back_off_s(view, lost if is_open else number))
     if moment.mono < until:
@@ -137,7 +137,8 @@ def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
     if answer.result is not None:
         return Copying(answer.result)
     assert answer.problem is not None
-    if answer.is_missing and not heartbeat.sign_of_life(view, linked, moment):
+    is_absent = whereabouts.proves_absence(view, answer, linked)
+    if is_absent and not heartbeat.sign_of_life(view, linked, moment):
         return Unlinked(linked)
     until = answer.again_at(view.settings.cadence.link_again_s)
     return Waiting(until, answer.problem) if moment.mono < until else Linking(linked)
@@ -280,10 +281,11 @@ def _waiting(
 
 
 def shortened(message: str) -> str:
-    """Cut a long message, visibly."""
+    """Cut the middle out of a long message: the error code comes first, the remedy last."""
     if len(message) <= MESSAGE_CHARS_MAX:
         return message
-    return message[:MESSAGE_CHARS_MAX] + "..."
+    tail_chars = MESSAGE_CHARS_MAX - _MESSAGE_HEAD_CHARS
+    return f"{message[:_MESSAGE_HEAD_CHARS]}...{message[-tail_chars:]}"
 
 
 def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:

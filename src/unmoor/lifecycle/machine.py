@@ -295,7 +295,7 @@ def _give_up(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
         message=(
             f"no node has joined for machine {machine.name} in {limit_min:g} min: it is given up; "
             "look at the instance's console, its user data and its way to the API server"
-            f"{_said_of(machine, no_show)}"
+            f"{_usual_cause(view, machine)}{_said_of(machine, no_show)}"
         ),
         evidence={"provider_id": machine.provider_id},
         event="NeverRegistered",
@@ -306,6 +306,15 @@ def _give_up(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
         return step
     avoid = Avoid(subject=no_show.subject, times=no_show.times, why="it did not come up")
     return join(step, Step(effects=(avoid,)))
+
+
+def _usual_cause(view: View, machine: Machine) -> str:
+    if view.identity.scheme != "aws" or not machine.is_launched:
+        return ""
+    return (
+        ". On EKS the usual cause is a node role without an access entry: create one of type "
+        "EC2_LINUX or EC2_WINDOWS with `aws eks create-access-entry`"
+    )
 
 
 def _said_of(machine: Machine, no_show: NoShow | None) -> str:

@@ -4,6 +4,9 @@ Its nodes are drained by their own finalizer. An instance for which another mach
 is not ended, nor is its node deleted: the machine is let go alone. Its node is handed over before,
 as a node whose only owner is gone would be collected. So the instance ends with the last of them.
 
+If the outcome of its launch is unknown, the Machine is kept until its token shows up in the
+instance list that garbage collection refreshes, or until a list proves that there is no instance.
+
 Must not: end an instance while a node of it is there, or another machine stands for it.
 """
 
@@ -14,8 +17,17 @@ from typing import Any, TypeAlias, assert_never
 import msgspec
 
 from unmoor.lifecycle import roll_call, whereabouts
-from unmoor.lifecycle.effects import Patch, Terminate, own, owner, remove_finalizer, retire, say
-from unmoor.lifecycle.launch import token_of
+from unmoor.lifecycle.effects import (
+    Observe,
+    Patch,
+    Terminate,
+    own,
+    owner,
+    remove_finalizer,
+    retire,
+    say,
+)
+from unmoor.lifecycle.launch import may_have_launched
 from unmoor.lifecycle.step import Step, spoken
 from unmoor.model import names
 from unmoor.model.kinds import NODES, ref_of
@@ -57,13 +69,19 @@ class Ending(msgspec.Struct, frozen=True):
     provider_id: str
 
 
+class LaunchUnknown(msgspec.Struct, frozen=True):
+    """Deleted, and its launch may have created an instance that is not visible yet."""
+
+    machine: Machine
+
+
 class Releasing(msgspec.Struct, frozen=True):
     """Deleted, and there is no instance that was not told to go."""
 
     machine: Machine
 
 
-Phase: TypeAlias = Sharing | AwaitingNodes | Doubtful | Ending | Releasing
+Phase: TypeAlias = Sharing | AwaitingNodes | Doubtful | Ending | LaunchUnknown | Releasing
 
 
 def phase_of(view: View, machine: Machine) -> Phase:
@@ -74,6 +92,8 @@ def phase_of(view: View, machine: Machine) -> Phase:
     nodes = view.nodes_of(provider_id)  # T086: none without a providerID
     if nodes:
         return AwaitingNodes(machine, nodes)
+    if not provider_id and _is_launch_unknown(view, machine):
+        return LaunchUnknown(machine)
     if not provider_id or _is_over(view, machine, provider_id):
         return Releasing(machine)
     if why := _what_may_be_its_node(view, machine):
@@ -98,15 +118,36 @@ def _what_may_be_its_node(view: View, machine: Machine) -> str:
 
 
 def instance_of(view: View, machine: Machine) -> str:
-    """Return the instance to end: from the status, the link (T083), or a launch just answered."""
+    """Return the instance to end: from the status, the link (T083), or the launch token."""
     if machine.provider_id:
         return machine.provider_id
     if machine.linked_to:
         # Nobody has ever seen that instance; one of another cloud is none of our business.
         return machine.linked_to if is_our_scheme(machine.linked_to, view.identity) else ""
-    token = token_of(machine)
-    answer = view.answer(Asked.LAUNCH, token) if token else None
-    return answer.result.provider_id if answer is not None and answer.result else ""
+    token, cluster = machine.launch_token, view.identity.cluster
+    if not token:
+        return ""
+    launch = view.answer(Asked.LAUNCH, token)
+    if launch is not None and launch.result is not None:
+        return str(launch.result.provider_id)
+    listed = view.answer(Asked.INSTANCES, cluster)
+    for instance in () if listed is None else listed.result or ():
+        if instance.token == token and instance.cluster == cluster:
+            return str(instance.provider_id)
+    return ""
+
+
+def _is_launch_unknown(view: View, machine: Machine) -> bool:
+    """True until the cloud has refused the launch, or a late enough list lacks its token."""
+    if not machine.launch_token or machine.linked_to or not view.identity.scheme:
+        return False
+    launch = view.answer(Asked.LAUNCH, machine.launch_token)
+    if launch is not None and launch.problem and not may_have_launched(launch.problem):
+        return False
+    listed = view.answer(Asked.INSTANCES, view.identity.cluster)
+    if listed is None or listed.result is None:
+        return True
+    return whereabouts.predates_visibility(view, listed, machine)
 
 
 def sharers_of(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
@@ -119,7 +160,7 @@ def sharers_of(view: View, machine: Machine, provider_id: str) -> tuple[Machine,
 
 
 def _is_over(view: View, machine: Machine, provider_id: str) -> bool:
-    if whereabouts.is_going(view, provider_id):
+    if whereabouts.is_going(view, provider_id, machine):
         return True
     # A link that no cloud can make sense of: nothing stands behind it.
     answer = view.answer(Asked.TERMINATION, provider_id)
@@ -142,6 +183,8 @@ def advance(view: View, phase: Phase, moment: Moment) -> Step[Any]:
             return _doubt(view, machine, why, moment)
         case Ending(machine, provider_id):
             return _end(view, machine, provider_id, moment)
+        case LaunchUnknown(machine):
+            return _await_instance(view, machine, moment)
         case Releasing(machine):
             return Step(effects=(_release(machine, "its instance is going"),))
         case never:
@@ -226,11 +269,35 @@ def _doubt(view: View, machine: Machine, why: str, moment: Moment) -> Step[Any]:
     return spoken(verdict, wake_at=again)
 
 
+def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    cadence, cluster = view.settings.cadence, view.identity.cluster
+    listed = view.answer(Asked.INSTANCES, cluster)
+    if listed is not None and listed.problem is not None:
+        why = "did its launch create an instance?"
+        look = Observe(asked=Asked.INSTANCES, subject=cluster, why=why)
+        verdict = roll_call.unanswered(ref_of(machine), Method.LIFECYCLE, look, listed.problem)
+    else:
+        verdict = Verdict(
+            subject=ref_of(machine),
+            method=Method.LIFECYCLE,
+            reason=Reason.NOT_CONFIRMED,
+            message=(
+                f"machine {machine.name} was deleted during its launch; keeping it until its "
+                f"instance is found, or none has appeared for {cadence.instance_visibility_s:g}s "
+                "(cadence.instanceVisibility)"
+            ),
+            evidence={"token": machine.launch_token},
+            event="AwaitingInstance",
+        )
+    return spoken(verdict, wake_at=moment.after(cadence.instance_look_s))
+
+
 def _end(view: View, machine: Machine, provider_id: str, moment: Moment) -> Step[Any]:
     due = whereabouts.told_again_at(view, provider_id)
     if due is not None and moment.mono < due:
         verdict = whereabouts.refused(view, ref_of(machine), Method.LIFECYCLE, provider_id)
-        return spoken(verdict, wake_at=due)
+        check = whereabouts.check_state(view, provider_id)
+        return Step(effects=(*check, *say(verdict)), verdicts=(verdict,), wake_at=due)
     # Its node may only be missing from what a watch has brought.
     known = bool(machine.node_name)
     question = roll_call.node_of(view, machine) if known else roll_call.all_nodes(view, machine)

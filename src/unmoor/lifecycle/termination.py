@@ -320,7 +320,8 @@ def _end(view: View, node: Node, progress: drain.Progress, moment: Moment) -> St
     if due is not None and moment.mono < due:
         refused = whereabouts.refused(view, ref_of(node), Method.TERMINATION, node.provider_id)
         said = _saying(view, node, refused, progress.memory, moment)
-        return join(join(machines, said), Step(wake_at=due))
+        check = whereabouts.check_state(view, node.provider_id)
+        return join(join(machines, said), Step(effects=check, wake_at=due))
     machine = view.machine_of(node)
     terminate = Terminate(
         provider_id=node.provider_id,

@@ -155,6 +155,13 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     instance_gc_grace_s: Annotated[
         float, Meta(description="an instance younger than this is left alone")
     ] = 30.0
+    instance_visibility_s: Annotated[
+        float,
+        Meta(
+            description="the cloud may not find an instance for this long after its launch, so "
+            "only then does not-found mean that it is gone"
+        ),
+    ] = 5 * MINUTE
     registration_limit_s: Annotated[
         float, Meta(description="a machine whose node has not joined by then is given up")
     ] = 15 * MINUTE

@@ -118,6 +118,12 @@ class Machine(Object):
         return self.metadata.annotations.get(names.LINKED, "")
 
     @property
+    def launch_token(self) -> str:
+        """The token of the current launch attempt, "" before the first."""
+        number = self.metadata.annotations.get(names.LAUNCH_ATTEMPT, "")
+        return f"{self.uid}-{number}" if number else ""
+
+    @property
     def claims(self) -> tuple[str, ...]:
         """The instances that it stands for: one, normally."""
         return tuple(dict.fromkeys(one for one in (self.provider_id, self.linked_to) if one))
