@@ -147,12 +147,11 @@ def _parse_item(text: str) -> dict[str, float]:
         item = msgspec.json.decode(text, type=_PriceListItem)
     except msgspec.DecodeError:
         return {}
-    return {
-        item.product.attributes.instance_type: price
-        for term in item.terms.on_demand.values()
-        for dimension in term.price_dimensions.values()
-        if (price := _parse_price(dimension.price_per_unit.get("USD", "")))
-    }
+    for term in item.terms.on_demand.values():
+        for dimension in term.price_dimensions.values():
+            if price := _parse_price(dimension.price_per_unit.get("USD", "")):
+                return {item.product.attributes.instance_type: price}
+    return {}
 
 
 def _parse_price(text: str) -> float | None:
