@@ -196,6 +196,34 @@ class UnknownTakenForRefused(Meddling):
         return Sure(cloud)
 
 
+class KeepsTokenIgnored(Meddling):
+    """Every launch error counts as a definite failure, so the retry uses a new token."""
+
+    def cloud(self, cloud: Cloud) -> Cloud:
+        class Definite(CloudWrapper):
+            async def create(self, request: LaunchRequest) -> CloudInstance:
+                try:
+                    return await super().create(request)
+                except CloudError as error:
+                    error.keeps_token = False
+                    raise
+
+        return Definite(cloud)
+
+
+class NotFoundTrusted(RowBug):
+    """Not-found means gone, however soon after the launch."""
+
+    rows_concerned: tuple[str, ...] = ("machine", "termination", "garbage")
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        cadence = msgspec.structs.replace(view.settings.cadence, instance_visibility_s=0.0)
+        settings = msgspec.structs.replace(view.settings, cadence=cadence)
+        return step(Blind(view, settings=settings), key, memory, moment)
+
+
 class AttemptNotWrittenDown(Meddling):
     """The number of the attempt is kept in memory only."""
 

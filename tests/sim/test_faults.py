@@ -291,6 +291,35 @@ async def test_lists_may_lag_but_get_does_not() -> None:
 
 
 @in_virtual_time
+async def test_a_new_instance_is_invisible_to_every_process_for_a_while() -> None:
+    cluster = Cluster()
+    faults = {"invisible": ALWAYS, "invisible_s": (30, 30), "token_pending": ALWAYS}
+    made = await cloud_of(cluster, **faults).create(ASKED)
+    cloud = cloud_of(cluster, **faults)
+
+    assert await cloud.list("c") == ()
+    assert (await failure(cloud.get(made.provider_id))).kind == "not-found"
+    assert (await failure(cloud.terminate(made.provider_id))).kind == "not-found"
+    assert (await failure(cloud.create(ASKED))).keeps_token
+    assert cloud.counts == {"invisible": 3, "token_pending": 1}
+
+    await cluster.wait(31)
+    assert await cloud.list("c") == (await cloud.create(ASKED),)
+    assert not (await cloud.get(made.provider_id)).state.is_going
+
+
+@in_virtual_time
+async def test_an_error_that_keeps_the_token_may_hide_a_launch() -> None:
+    cluster = Cluster()
+    cloud = cloud_of(cluster, keeps_token=ALWAYS)
+    for number in range(10):
+        request = msgspec.structs.replace(ASKED, token=f"t{number}")
+        assert (await failure(cloud.create(request))).keeps_token
+
+    assert 0 < len(await cloud.list("c")) < 10
+
+
+@in_virtual_time
 async def test_the_same_dice_make_the_same_weather() -> None:
     stories = []
     for _ in range(2):

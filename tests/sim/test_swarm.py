@@ -14,7 +14,15 @@ from unmoor.policy.methods import METHODS
 from unmoor.sim import methods
 from unmoor.sim.acts import ACTS
 from unmoor.sim.demands import BOOTS, GREEN, LOGS, SHORTAGES, WISHES, Demands
-from unmoor.sim.draws import API_FAULTS, CLOUD_FAULTS, FAULTS_LEAST, HABITS, MISCHIEF, draw
+from unmoor.sim.draws import (
+    API_FAULTS,
+    CLOUD_FAULTS,
+    CONSISTENCY_FAULTS,
+    FAULTS_LEAST,
+    HABITS,
+    MISCHIEF,
+    draw,
+)
 from unmoor.sim.mischief import HAPPENS
 from unmoor.sim.swarm import SeedResult
 
@@ -81,6 +89,7 @@ def test_every_fault_and_every_habit_is_drawn_by_some_seed() -> None:
     assert faults == {
         *(f"api {name}" for name in API_FAULTS),
         *(f"cloud {name}" for name in CLOUD_FAULTS),
+        *CONSISTENCY_FAULTS,
         *MISCHIEF,
     }
     assert habits == set(HABITS)

@@ -18,6 +18,8 @@ class Allowances(msgspec.Struct, kw_only=True):
     skew_s: float = 0.0
     """How far any process's wall clock has been off. That ends nobody's grace: what is waited for
     is counted on the monotonic clock, too."""
+    invisible_s: float = 0.0
+    """How long the cloud may hide a new instance."""
     stuck_s: float = 60.0
     """How long past its grace a pod is waited for."""
     deadline_s: float | None = None

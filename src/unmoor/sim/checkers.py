@@ -19,6 +19,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref
+from unmoor.model.cadence import Cadence
 from unmoor.model.kinds import Resource
 from unmoor.sim import methods, purchases, replaced, vacancies, voluntary
 from unmoor.sim import truth as true
@@ -58,6 +59,8 @@ class Checkers:
         self.breaches: list[Breach] = []
         self.hung_s: Callable[[str], float] = lambda _who: 0.0
         """For how long a process has heard nothing by now: one watch after the other may hang."""
+        self.launches: dict[str, tuple[str, str, float]] = {}
+        """By token: the instance's name, the process that launched it, and when."""
         self.limits = purchases.Limits(truth)
         self.past = Past(truth, allowances)
         self._voluntary = voluntary.rules(self.past)
@@ -139,6 +142,16 @@ class Checkers:
         at = self.truth.bound_at.get(true.uid(pod), 0.0)
         return self.truth.time_s() - at < self.allowances.unseen_s
 
+    def may_seem_gone(self, instance: JSON) -> bool:
+        """True when the cloud may hide the instance, and wrong clocks may make it seem too old."""
+        allowed, launch = self.allowances, self.launches.get(instance["spec"].get("token", ""))
+        if launch is None or not allowed.skew_s or not allowed.invisible_s:
+            return False
+        age_s = self.truth.time_s() - launch[2]
+        # One wrong clock writes the launch time, another reads it.
+        seems_old = age_s + 2 * allowed.skew_s >= Cadence().instance_visibility_s
+        return seems_old and age_s <= allowed.invisible_s + allowed.blind_s
+
     def may_be_left(self, node: JSON, pod: JSON) -> bool:
         """Its machine may end although the pod is there (001:28, R1, drain deadline)."""
         if not true.is_workload(pod) or self.is_stuck(pod):
@@ -185,10 +198,10 @@ def _ended_machine_is_drained(self: Checkers, act: Act, entry: Entry) -> Iterato
 
 def _launched_once(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
     """One Machine, one instance; each under a token that was written down before."""
-    del act
     if entry.type != "ADDED":
         return
     token = entry.obj["spec"].get("token", "")
+    self.launches[token] = (true.name(entry.obj), act.who, self.truth.time_s())
     if token not in self.truth.attempts:
         yield f"token {token} was never written to a Machine"
     machine = token.rpartition("-")[0]
@@ -205,7 +218,6 @@ def _launched_once(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
 
 def _finalizer_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
     """A finalizer of ours goes when the machine was told to go, or is gone."""
-    del act
     old, new = entry.old, entry.obj
     if old is None or names.TERMINATION_FINALIZER not in true.finalizers(old):
         return
@@ -213,7 +225,12 @@ def _finalizer_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
         return
     holder = old["spec"] if old["kind"] == "Node" else old.get("status") or {}
     instance = self.truth.instance_of(holder.get("providerID", ""))
-    if instance is not None and not true.is_going(instance):
+    token = f"{true.uid(old)}-{true.marks_of(old).get(names.LAUNCH_ATTEMPT, '')}"
+    name, launched_by, _ = self.launches.get(token, ("", "", 0.0))
+    # The status may not name it yet. Another process may have launched it after a refusal.
+    if instance is None and launched_by == act.who:
+        instance = self.truth.get("Instance", name)
+    if instance is not None and not true.is_going(instance) and not self.may_seem_gone(instance):
         yield f"its instance {true.name(instance)} runs and was not told to go"
 
 

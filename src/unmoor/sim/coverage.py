@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from unmoor.sim.draws import KINDS_OF_FAULTS
+from unmoor.sim.draws import CONSISTENCY_FAULTS, KINDS_OF_FAULTS
 from unmoor.sim.methods import METHODS
 from unmoor.sim.shutdowns.draws import OUTAGES, OUTCOMES
 
+FAULTS = (*KINDS_OF_FAULTS, *CONSISTENCY_FAULTS)
 DELETING = ("Pending", "Deleting", "Settling", "Succeeded", "Cancelled")
 """How far a command that only deletes can come, in this order."""
 REPLACING = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "Cancelled")
@@ -22,12 +23,12 @@ REPLACING = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "Cance
 def expected(*, shutdowns: bool = False) -> list[str]:
     """Return everything that enough worlds, or enough shutdown worlds, must meet."""
     if shutdowns:
-        return [*(f"outcomes {what}" for what in OUTCOMES), *OUTAGES, *KINDS_OF_FAULTS]
+        return [*(f"outcomes {what}" for what in OUTCOMES), *OUTAGES, *FAULTS]
     found: list[str] = []
     for method, row in METHODS.items():
         found += [f"{method}/delete {phase}" for phase in DELETING]
         found += [f"{method}/replace {phase}" for phase in REPLACING if row.takes_pods]
-    return [*found, *KINDS_OF_FAULTS]
+    return [*found, *FAULTS]
 
 
 def never_met(met: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:
@@ -39,7 +40,7 @@ def lines(met: Mapping[str, int], *, shutdowns: bool = False) -> Iterator[str]:
     """Say it for people: a line for each kind of command, one for the faults."""
     said: dict[str, list[str]] = {}
     for what in expected(shutdowns=shutdowns):
-        is_fault = what in KINDS_OF_FAULTS or what in OUTAGES
+        is_fault = what in FAULTS or what in OUTAGES
         kind, _, phase = ("faults", "", what) if is_fault else what.partition(" ")
         said.setdefault(kind, []).append(f"{phase} {met.get(what, 0):,}")
     yield from (f"{kind}: {', '.join(counts)}" for kind, counts in said.items())

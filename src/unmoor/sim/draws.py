@@ -20,7 +20,7 @@ from unmoor.model.wording import counted
 from unmoor.sim import manifests
 from unmoor.sim.actors.kubelet import RUN_SECONDS, STOP_SECONDS
 from unmoor.sim.demands import Demands, demands_of
-from unmoor.sim.faults import ApiFaults, CloudFaults, Ratio
+from unmoor.sim.faults import ALWAYS, ApiFaults, CloudFaults, Ratio
 from unmoor.sim.manifests import Manifest
 from unmoor.sim.terms import dear_types, respect, with_terms
 
@@ -83,6 +83,8 @@ KINDS_OF_FAULTS = (
     *(f"cloud {name}" for name in CLOUD_FAULTS),
     *MISCHIEF,
 )
+CONSISTENCY_FAULTS = ("cloud invisible", "cloud keeps_token", "cloud token_pending")
+"""Those of an eventually consistent cloud. They come together, from a generator of their own."""
 
 RATES: dict[str, tuple[Ratio, ...]] = {
     "watch_cut": ((1, 100), (1, 30)),
@@ -160,7 +162,9 @@ def draw(seed: int, types: Sequence[str]) -> Draw:
     budgets = tuple(_budgets(dice, apps))
     faults = tuple(sorted(dice.sample(KINDS_OF_FAULTS, dice.randint(FAULTS_LEAST, FAULTS_MOST))))
     api = {name: _rate(dice, name) for name in API_FAULTS if f"api {name}" in faults}
+    cloud: dict[str, Any]
     cloud = {name: _rate(dice, name) for name in CLOUD_FAULTS if f"cloud {name}" in faults}
+    consistency = _draw_consistency(seed)
     return Draw(
         seed=seed,
         types=types,
@@ -170,14 +174,27 @@ def draw(seed: int, types: Sequence[str]) -> Draw:
         apps=demands.of(apps),
         budgets=budgets,
         settings=_settings(dice) | respect(seed),
-        faults=faults,
+        faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
         api=ApiFaults(**api),
-        cloud=CloudFaults(**cloud),
+        cloud=CloudFaults(**cloud, **consistency),
         mischief={kind: dice.randint(1, 6) for kind in MISCHIEF if kind in faults},
         habits=(*_habits(dice), *_edits(seed)),
         pause_s=dice.choice((60.0, 120.0, 240.0, 400.0)),
         demands=demands,
     )
+
+
+def _draw_consistency(seed: int) -> dict[str, Any]:
+    """Return the CloudFaults of an eventually consistent cloud for a quarter of the seeds."""
+    random = Random(f"swarm/consistency/{seed}")
+    if random.randrange(4):
+        return {}
+    return {
+        "invisible": random.choice(((1, 2), ALWAYS)),
+        "keeps_token": random.choice(((1, 8), (1, 3))),
+        "token_pending": ALWAYS,
+        "consistency_seed": seed,
+    }
 
 
 def _rate(dice: Random, name: str) -> Ratio:

@@ -1,8 +1,9 @@
 """What goes wrong between us and the others: wrappers at the ports that lose, delay and refuse.
 
 Each kind of fault has its own chance, a ratio, and is off by default; ``calm`` switches all of them
-off for good weather, ``storm`` on again. Nothing here lies: a refusal means that nothing was done,
-a lost answer that it was, and a cut watch loses no event that the next watch would not replay.
+off for good weather, ``storm`` on again. A refusal means that nothing was done, unless it keeps a
+launch token; a lost answer means that it was, and a cut watch loses no event that the next watch
+would not replay.
 
 Must not: know what the calls are about, or draw from any dice but those handed in.
 """
@@ -47,6 +48,7 @@ T = TypeVar("T")
 Ratio: TypeAlias = tuple[int, int]
 """A chance as (hits, of how many)."""
 NEVER: Ratio = (0, 1)
+ALWAYS: Ratio = (1, 1)
 
 Seconds: TypeAlias = tuple[float, float]
 """A delay is drawn evenly from (shortest, longest)."""
@@ -97,6 +99,15 @@ class CloudFaults(msgspec.Struct, frozen=True, kw_only=True):
     lagging: Ratio = NEVER
     """A launched or terminated instance shows up in lists only later."""
     lag_s: Seconds = (1.0, 60.0)
+    invisible: Ratio = NEVER
+    """For a while after its launch, get and terminate do not find an instance and list omits it."""
+    invisible_s: Seconds = (5.0, 290.0)
+    keeps_token: Ratio = NEVER
+    """A launch fails with an error that keeps its token, before or after creating the instance."""
+    token_pending: Ratio = NEVER
+    """Repeating the token of an invisible instance fails until the instance is visible."""
+    consistency_seed: int = 0
+    """Seeds the last three faults, which leave the generator of the others alone."""
 
 
 RETRY_AFTER_S = 1.0
@@ -113,11 +124,11 @@ class _Weather:
         self.dice = dice
         self.clock = clock
 
-    def strikes(self, what: str, ratio: Ratio) -> bool:
+    def strikes(self, what: str, ratio: Ratio, random: Random | None = None) -> bool:
         hits, of = ratio
         if hits <= 0 or self.is_calm:
             return False
-        if self.dice.randrange(of) >= hits:
+        if (random or self.dice).randrange(of) >= hits:
             return False
         self.counts[what] += 1
         return True
@@ -221,6 +232,7 @@ class FaultyCloud:
         self.is_silent_when_stopped = False
         """Reading a stopped instance fails, as in a zone that is down; also after ``calm``."""
         self._as_listed: dict[str, tuple[float, CloudInstance | None]] = {}
+        self._token_random = Random(f"consistency/{faults.consistency_seed}")
 
     @property
     def counts(self) -> Counter[str]:
@@ -244,7 +256,15 @@ class FaultyCloud:
             self._lag(made.provider_id, None)
             return made
 
-        if await self._is_launched(request):
+        existing = await self._find_launched(request)
+        if self._weather.strikes("keeps_token", self.faults.keeps_token, self._token_random):
+            if existing is None and self._token_random.randrange(2):
+                await self._through(launch)
+            raise CloudError("failed", "the launch did not complete (injected)", keeps_token=True)
+        if existing is not None:
+            if self._is_invisible(existing, "token_pending", self.faults.token_pending):
+                message = "the token was used, and its instance is not visible yet (injected)"
+                raise CloudError("failed", message, keeps_token=True)
             # Whoever asks again gets the instance, in stock or not.
             return await self._through(launch, may_fail=False)
         if self._weather.strikes("stock_out", self.faults.stock_out):
@@ -267,14 +287,30 @@ class FaultyCloud:
             for offering in one.offerings
         )
 
-    async def _is_launched(self, request: LaunchRequest) -> bool:
+    async def _find_launched(self, request: LaunchRequest) -> CloudInstance | None:
         """Whoever launched it: there may be several of us in front of one cloud."""
         there = await self._cloud.list(request.cluster)
-        return any(one.token == request.token for one in there)
+        return next((instance for instance in there if instance.token == request.token), None)
+
+    def _is_invisible(self, instance: CloudInstance, fault: str, ratio: Ratio) -> bool:
+        """Derived from the seed and the instance's id, so that all processes see the same."""
+        hits, of = self.faults.invisible
+        if not hits:
+            return False
+        random = Random(f"consistency/{self.faults.consistency_seed}/{instance.provider_id}")
+        for_s = random.uniform(*self.faults.invisible_s) if random.randrange(of) < hits else 0.0
+        age_s = self._weather.clock.now().since_s(instance.launched_at)
+        return age_s < for_s and self._weather.strikes(fault, ratio, random)
+
+    async def _get_visible(self, provider_id: str) -> CloudInstance:
+        instance = await self._cloud.get(provider_id)
+        if self._is_invisible(instance, "invisible", ALWAYS):
+            raise CloudError("not-found", f"no instance {provider_id} (injected)")
+        return instance
 
     async def get(self, provider_id: str) -> CloudInstance:
         """Get."""
-        found = await self._through(lambda: self._cloud.get(provider_id))
+        found = await self._through(lambda: self._get_visible(provider_id))
         if self.is_silent_when_stopped and found.state is InstanceState.STOPPED:
             raise Unreachable("its zone does not answer (injected)")
         return found
@@ -285,6 +321,8 @@ class FaultyCloud:
         now = self._weather.clock.now().mono
         shown = []
         for instance in found:
+            if self._is_invisible(instance, "invisible", ALWAYS):
+                continue
             until, before = self._as_listed.get(instance.provider_id, (now, instance))
             if now < until:
                 shown.append(before)
@@ -297,7 +335,7 @@ class FaultyCloud:
         """Terminate; lists may go on showing the instance as it was."""
 
         async def end() -> None:
-            before = await self._cloud.get(provider_id)
+            before = await self._get_visible(provider_id)
             await self._cloud.terminate(provider_id)
             self._lag(provider_id, before)
 

@@ -123,7 +123,10 @@ class Run:
             drawn.cloud.stock_out == NEVER and not drawn.demands.shortages,
         )
         self._allowances = Allowances(
-            unseen_s=_unseen_s(drawn), blind_s=_blind_s(drawn), respect_s=_respect_s(drawn)
+            unseen_s=_unseen_s(drawn),
+            blind_s=_blind_s(drawn),
+            respect_s=_respect_s(drawn),
+            invisible_s=_invisible_s(drawn),
         )
         self._checkers = self._new_checkers()
         kubectl = DirectApi(self._world.server, manager="kubectl")
@@ -350,6 +353,13 @@ def _blind_s(drawn: Draw) -> float:
     """How old a picture of the pods may be: until a watch that hangs is given up, if one may."""
     hangs = drawn.api.watch_silent != NEVER
     return _unseen_s(drawn) + (Cadence().watch_silence_s if hangs else 0.0)
+
+
+def _invisible_s(drawn: Draw) -> float:
+    cloud = drawn.cloud
+    if cloud.invisible != NEVER:
+        return cloud.invisible_s[1]
+    return cloud.lag_s[1] if cloud.lagging != NEVER else 0.0
 
 
 def _respect_s(drawn: Draw) -> float:
