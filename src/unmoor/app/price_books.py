@@ -41,32 +41,39 @@ def offer(given: str = "", *, keeps_rest: bool = False) -> tuple[Offer, str]:
     catalogue's price. Raises Failure naming file, place, value and remedy.
     """
     book = book_of(given, keeps_rest=keeps_rest)
+    return Offer(book.applied(ec2_types()), book.full_name), describe_unused(book, given)
+
+
+def describe_unused(book: PriceBook, file: str) -> str:
+    """Name the entries of a price file that match no simulated offering; "" if there are none."""
     idle = book.idle(ec2_types())
-    about = f"{given} prices what is not on sale: {named(idle)}" if idle else ""
-    return Offer(book.applied(ec2_types()), book.full_name), about
+    return f"{file} prices what is not on sale: {named(idle)}" if idle else ""
 
 
-def book_of(given: str, *, keeps_rest: bool = False) -> PriceBook:
-    """Return the price book alone; parameters and errors as for :func:`offer`."""
+def book_of(given: str, *, keeps_rest: bool = False, base: PriceBook | None = None) -> PriceBook:
+    """Return the price book alone; parameters and errors as for :func:`offer`.
+
+    ``base`` names the prices that the types already have: the catalogue's by default.
+    """
     if keeps_rest and (not given or prices.is_percentage(given)):
         raise click.UsageError(
             "--keep-rest is about what a file does not name: give a file with --prices, or leave "
             "it out"
         )
-    own = list_name()
+    base = base or prices.own(list_name(), SPOT_NOTE)
     try:
         if not given:
-            book = prices.own(own, SPOT_NOTE)
+            book = base
         elif prices.is_percentage(given):
-            book = prices.adjusted(own, given, SPOT_NOTE)
+            book = prices.adjusted(base.name, given, base.spot_note)
         else:
-            book = _in_file(given, own if keeps_rest else "")
+            book = _in_file(given, base if keeps_rest else None)
     except PriceError as error:
         raise Failure(f"--prices: {error}") from None
     return book
 
 
-def _in_file(file: str, rest: str) -> PriceBook:
+def _in_file(file: str, rest: PriceBook | None) -> PriceBook:
     path = Path(file)
     try:
         with path.open("rb") as opened:
@@ -81,5 +88,5 @@ def _in_file(file: str, rest: str) -> PriceBook:
     book = price_file.read(name, data, rest=1.0 if rest else None)
     if not rest:
         return book
-    name = f"{book.name}, the rest {rest}"
-    return msgspec.structs.replace(book, name=name, spot_note=SPOT_NOTE)
+    name = f"{book.name}, the rest {rest.name}"
+    return msgspec.structs.replace(book, name=name, spot_note=rest.spot_note)

@@ -7,33 +7,36 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from random import Random
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 import structlog
 
 from unmoor import __version__
+from unmoor.app.cli.command import Failure
 from unmoor.app.cluster import check_served, connected
 from unmoor.app.collecting import settle
 from unmoor.app.logs import LogObserver
 from unmoor.app.metered import MeteredCloud
 from unmoor.app.metrics import Metrics
-from unmoor.app.price_books import Offer
 from unmoor.app.startups import Startups
 from unmoor.app.web import Answers, Bound, serving
-from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.host.systemd import Notifier
 from unmoor.model import kinds, settings
 from unmoor.model.kinds import Resource
+from unmoor.model.prices import PriceBook
 from unmoor.model.settings import Settings
+from unmoor.model.snapshot import View
 from unmoor.policy.ownership import about_our_name
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.controller import Controller, OnLeadership, Options, Ports
 from unmoor.runtime.executor import ThreadExecutor
 from unmoor.runtime.garbage_rests import GarbageRests
 from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, LeaseTimes
-from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, Fencing
+from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import OBSERVING, RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
@@ -52,13 +55,14 @@ log = structlog.get_logger()
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """What a person chose on the command line of ``unmoor run``.
 
-    ``observe``: decide and record, and touch nothing. ``offer``: what a simulated cloud sells, and
-    ``about_prices`` what is odd about its prices.
+    ``observe``: decide and record, and touch nothing. ``provider`` connects to the cloud named
+    ``cloud``. ``price_book`` replaces its prices, and ``about_prices`` is a warning about them.
     """
 
     kubeconfig: str = ""
     context: str = ""
-    cloud: Literal["none", "simulated"] = "none"
+    cloud: str = "none"
+    provider: CloudFactory | None = None
     fencing: Fencing | None = None
     cluster_name: str = ""
     namespace: str = settings.NAMESPACE
@@ -69,26 +73,44 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     address: str = "0.0.0.0"  # noqa: S104 - a kubelet and a Prometheus ask from outside
     metrics_port: int = 8000
     health_port: int = 8081
-    offer: Offer | None = None
+    price_book: PriceBook | None = None
     about_prices: str = ""
+
+
+class _LiveSettings:
+    """The settings for the cloud provider, which is connected before the controller exists."""
+
+    def __init__(self, initial: Settings, cluster: str) -> None:
+        self.view: View | None = None
+        self._initial = initial
+        self._cluster = cluster or initial.aws.cluster_name
+
+    def settings(self) -> Settings:
+        return self._initial if self.view is None else self.view.settings
+
+    def cluster(self) -> str:
+        return self._cluster if self.view is None else self.view.identity.cluster
 
 
 async def run(options: RunOptions, on_bound: Callable[[Bound], None]) -> None:
     """Run until cancelled. ``on_bound`` hears which ports are served."""
     clock, notifier = SystemClock(), Notifier()
     metrics, written = Metrics(clock), LogObserver(clock)
-    async with connected(options.kubeconfig, options.context, clock) as api:
+    async with AsyncExitStack() as stack:
+        api = await stack.enter_async_context(connected(options.kubeconfig, options.context, clock))
         api.skew.tell = written.clock_problem
         await check_served(api, _needed(options))
         read = await _settings(api, options)
         recorder = EventRecorder(api, clock, instance=options.identity)
+        live = _LiveSettings(read, options.cluster_name)
+        cloud = await _connect_cloud(stack, options, live, api, clock)
         controller = Controller(
             Ports(
                 api=api,
                 clock=clock,
                 executor=ThreadExecutor(rests=GarbageRests()),
                 recorder=recorder,
-                cloud=_cloud(options, api, metrics, clock),
+                cloud=cloud and MeteredCloud(cloud, metrics, clock),
                 fencing=options.fencing,
                 jitter=Random().random,
             ),
@@ -106,7 +128,8 @@ async def run(options: RunOptions, on_bound: Callable[[Bound], None]) -> None:
             on_leadership=_announcer(notifier, "observing" if options.observe else "acting"),
             on_lease_problem=written.lease_problem,
         )
-        written.story, written.view = controller.story, controller.store
+        live.view = written.view = controller.store
+        written.story = controller.story
         metrics.view, metrics.at_work = controller.store, controller.loop.at_work
         controller.store.subscribe(Startups(metrics, clock))
         _greet(options, controller)
@@ -165,7 +188,7 @@ def _greet(options: RunOptions, controller: Controller) -> None:
         version=__version__,
         cluster=cluster,
         cloud=options.cloud,
-        prices=options.offer.prices if options.offer is not None else "none",
+        prices=options.price_book.full_name if options.price_book else options.cloud,
         identity=options.identity,
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
     )
@@ -178,7 +201,7 @@ def _greet(options: RunOptions, controller: Controller) -> None:
         )
     if options.cloud == "none":
         log.warning(
-            "no cloud provider, so no machine is ours", remedy="start with --cloud simulated"
+            "no cloud provider, so no machine is ours", remedy="start with --cloud aws or simulated"
         )
     if options.about_prices:
         log.warning("some prices count for nothing", problem=options.about_prices)
@@ -203,11 +226,22 @@ def _needed(options: RunOptions) -> tuple[Resource[Any], ...]:
     return (*NEEDED, kinds.INSTANCES) if options.cloud == "simulated" else NEEDED
 
 
-def _cloud(options: RunOptions, api: Api, metrics: Metrics, clock: Clock) -> Cloud | None:
-    if options.cloud == "none":
+async def _connect_cloud(
+    stack: AsyncExitStack, options: RunOptions, live: _LiveSettings, api: Api, clock: Clock
+) -> Cloud | None:
+    if options.provider is None:
         return None
-    types = options.offer.types if options.offer is not None else ()
-    return MeteredCloud(SimulatedCloud(api, types), metrics, clock)
+    context = CloudContext(
+        clock=clock,
+        settings=live.settings,
+        cluster=live.cluster,
+        api=api,
+        price_book=options.price_book,
+    )
+    try:
+        return await stack.enter_async_context(options.provider(context))
+    except CloudError as error:
+        raise Failure(f"--cloud {options.cloud}: {error.message}") from None
 
 
 def _lease_name(options: RunOptions) -> str:

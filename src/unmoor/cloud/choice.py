@@ -17,7 +17,7 @@ from unmoor.engine.pricing import Choice
 from unmoor.engine.sites import OF_OFFERINGS
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, LaunchRequest, Offering, OfferingName
-from unmoor.model.requirement import Requirement, Requirements
+from unmoor.model.requirement import IN, Requirement, Requirements
 
 STOCK_OUT_WORDS = 3
 """A stock-out is written ``type zone capacity-type``."""
@@ -85,18 +85,18 @@ def choose(
     """
     out = tuple(stock_outs)
     avoided = frozenset(request.avoid)
-    suitable = sorted(
-        _suitable(types, request),
+    ranked = sorted(
+        suitable(types, request),
         key=lambda one: (one.name in avoided, one.launch_order),
     )
-    if not suitable:
+    if not ranked:
         wanted = resources.render(request.requests)
         return NoneSuits(f"no instance type suits {_requirements(request)} with {wanted}")
-    for one in suitable:
+    for one in ranked:
         is_out = any(stock_out.covers(one.type.name, one.offering) for stock_out in out)
         if one.offering.is_available and not is_out:
             return one
-    return SoldOut(tuple(suitable))
+    return SoldOut(tuple(ranked))
 
 
 def labels_of(
@@ -111,8 +111,15 @@ def labels_of(
     }
 
 
-def _suitable(types: Iterable[InstanceType], request: LaunchRequest) -> Iterator[Choice]:
-    """What the offering decides is asked of each offering, all else once of each type."""
+def named_types(types: Iterable[InstanceType], request: LaunchRequest) -> tuple[InstanceType, ...]:
+    """Return the types that the request lists by name, or all of them if it lists none."""
+    key = (names.INSTANCE_TYPE, IN)
+    lists = [set(term[2]) for term in request.requirements if term[:2] == key]
+    return tuple(kind for kind in types if all(kind.name in listed for listed in lists))
+
+
+def suitable(types: Iterable[InstanceType], request: LaunchRequest) -> Iterator[Choice]:
+    """Yield the offerings that meet a request, available or not. Raises RequirementError."""
     wanted = _requirements(request)
     of_the_type = Requirements.all_of(one for one in wanted if one.key not in OF_OFFERINGS)
     zone, capacity_type = (wanted.get(key) for key in OF_OFFERINGS)

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -22,6 +23,7 @@ import msgspec
 
 from unmoor.cloud import choice, simulated_account
 from unmoor.cloud.catalogue import ec2_types
+from unmoor.cloud.plugins import CloudContext
 from unmoor.engine.pricing import Choice
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import (
@@ -54,6 +56,14 @@ _STATES = {
     "ShuttingDown": InstanceState.SHUTTING_DOWN,
     "Terminated": InstanceState.TERMINATED,
 }
+
+
+def connect(context: CloudContext) -> AbstractAsyncContextManager[SimulatedCloud]:
+    """The entry point ``simulated``."""
+    if context.api is None:
+        raise CloudError("invalid", "the simulated cloud needs a connection to a cluster")
+    book = context.price_book
+    return nullcontext(SimulatedCloud(context.api, book.applied(ec2_types()) if book else ()))
 
 
 class SimulatedCloud:

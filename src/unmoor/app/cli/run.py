@@ -28,8 +28,9 @@ from unmoor.model.names import MANAGED_BY
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
-    from unmoor.app.price_books import Offer
     from unmoor.app.web import Bound
+    from unmoor.cloud.plugins import CloudFactory
+    from unmoor.model.prices import PriceBook
 
 PORT = click.IntRange(0, 65535)
 PLACEHOLDER = "CHANGE-ME"
@@ -59,6 +60,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
     cls=Command,
     examples=(
         "unmoor run --cluster-name shop",
+        "unmoor run --cluster-name shop --cloud aws",
         "unmoor run --context kind --cloud simulated --cluster-name shop --log-format text",
         "unmoor run --cluster-name shop --cloud simulated --prices prices.csv --keep-rest",
         "unmoor run --cluster-name shop --cloud simulated --observe",
@@ -68,11 +70,11 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
 @cluster_options
 @click.option(
     "--cloud",
-    type=click.Choice(["none", "simulated"]),
     default="none",
     show_default=True,
-    help="Where machines come from. On a cluster whose machines belong to a provider that is not "
-    "configured, unmoor does nothing.",
+    metavar="[aws|simulated|none|PLUGIN]",
+    help="The cloud provider that launches and terminates instances. Machines of any other "
+    "provider are left alone.",
 )
 @fencing_option
 @price_options
@@ -147,9 +149,11 @@ def run(output: str, log_level: str, log_format: str, **chosen: Any) -> None:
 
     logs.configure(level=log_level, form=log_format)
     prices, keeps_rest = chosen.pop("prices"), chosen.pop("keep_rest")
-    offer, about_prices = _offer(chosen["cloud"], prices, keeps_rest=keeps_rest)
+    provider = _provider(chosen["cloud"])
+    price_book, about_prices = _price_book(chosen["cloud"], prices, keeps_rest=keeps_rest)
     options = process.RunOptions(
-        offer=offer,
+        provider=provider,
+        price_book=price_book,
         about_prices=about_prices,
         has_lease=not chosen.pop("no_leader_election"),
         identity=chosen.pop("identity") or _identity(),
@@ -169,18 +173,31 @@ def print_ports(output: str, bound: Bound) -> None:
         click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}")
 
 
-def _offer(cloud: str, prices: str, *, keeps_rest: bool) -> tuple[Offer | None, str]:
-    """What is on sale, and what is odd about the prices."""
-    from unmoor.app import price_books  # noqa: PLC0415 - reads the catalogue
+def _provider(cloud: str) -> CloudFactory | None:
+    from unmoor.cloud import fencing, plugins  # noqa: PLC0415 - heavy
 
-    if cloud != "none":
-        return price_books.offer(prices, keeps_rest=keeps_rest)
-    if prices or keeps_rest:
+    try:
+        return None if cloud == "none" else plugins.load(cloud)
+    except fencing.PluginError as error:
+        raise click.BadParameter(str(error), param_hint="'--cloud'") from None
+
+
+def _price_book(cloud: str, prices: str, *, keeps_rest: bool) -> tuple[PriceBook | None, str]:
+    """Return the prices that replace the provider's, and a warning about unused entries."""
+    from unmoor.app import price_books  # noqa: PLC0415 - reads the catalogue
+    from unmoor.model.prices import own  # noqa: PLC0415
+
+    if cloud == "simulated":
+        book = price_books.book_of(prices, keeps_rest=keeps_rest)
+        return book, price_books.describe_unused(book, prices)
+    if not (prices or keeps_rest):
+        return None, ""
+    if cloud == "none":
         raise click.UsageError(
             "--prices and --keep-rest are about a cloud, and there is none: add --cloud simulated, "
             "or leave them out"
         )
-    return None, ""
+    return price_books.book_of(prices, keeps_rest=keeps_rest, base=own(f"{cloud} prices")), ""
 
 
 def _identity() -> str:

@@ -1,8 +1,23 @@
-"""What a node needs to join the cluster: from the settings, and from EKS where they are silent."""
+"""What a node needs to join the cluster: from the settings, and from EKS where they are unset."""
 
 from __future__ import annotations
 
+import asyncio
+import math
+from ipaddress import ip_network
+from typing import TYPE_CHECKING
+
 import msgspec
+
+from unmoor.cloud.aws.errors import AwsError
+from unmoor.runtime.ports import CloudError, PortError
+
+if TYPE_CHECKING:
+    from unmoor.cloud.aws.client import AwsClient
+    from unmoor.cloud.plugins import CloudContext
+
+DNS_ADDRESS_INDEX = 10
+"""EKS gives the kube-dns Service the tenth address of the Service range."""
 
 
 class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,3 +34,64 @@ class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
     def is_ipv6(self) -> bool:
         """True when Services have IPv6 addresses."""
         return ":" in (self.service_cidr or self.dns_ip)
+
+
+class ClusterInfoProvider:
+    """Caches DescribeCluster, and keeps the last good response when a refresh fails."""
+
+    def __init__(self, client: AwsClient, context: CloudContext) -> None:
+        """Start with an empty cache."""
+        self._client = client
+        self._context = context
+        self._described: ClusterInfo | None = None
+        self._refresh_at = -math.inf
+        self._lock = asyncio.Lock()
+
+    async def get(self) -> ClusterInfo:
+        """Return the cluster's details. The settings take precedence over EKS."""
+        async with self._lock:
+            described = await self._refresh()
+        aws = self._context.settings().aws
+        return msgspec.structs.replace(
+            described,
+            endpoint=aws.cluster_endpoint or described.endpoint,
+            ca_bundle=aws.cluster_ca_bundle or described.ca_bundle,
+        )
+
+    async def _refresh(self) -> ClusterInfo:
+        name, settings = self._context.cluster(), self._context.settings()
+        now = self._context.clock.now().mono
+        last = self._described if self._described and self._described.name == name else None
+        if last is not None and now < self._refresh_at:
+            return last
+        try:
+            self._described = await self._describe(name)
+        except PortError as error:
+            is_configured = settings.aws.cluster_endpoint and settings.aws.cluster_ca_bundle
+            if last is None and not (is_configured and isinstance(error, CloudError)):
+                raise
+            self._described = last or ClusterInfo(name=name)
+        self._refresh_at = now + settings.cadence.discovery_memory_s
+        return self._described
+
+    async def _describe(self, name: str) -> ClusterInfo:
+        try:
+            cluster = (await self._client.call("eks:DescribeCluster", name=name))["cluster"]
+        except AwsError as error:
+            if error.code != "ResourceNotFoundException":
+                raise
+            raise CloudError(
+                "invalid",
+                f"EKS cluster {name!r} does not exist in {self._client.region}; check "
+                "aws.clusterName and AWS_REGION",
+            ) from None
+        network = cluster.get("kubernetesNetworkConfig", {})
+        cidr = network.get("serviceIpv6Cidr") or network.get("serviceIpv4Cidr") or ""
+        return ClusterInfo(
+            name=name,
+            endpoint=cluster.get("endpoint", ""),
+            ca_bundle=cluster.get("certificateAuthority", {}).get("data", ""),
+            version=cluster.get("version", ""),
+            service_cidr=cidr,
+            dns_ip=str(ip_network(cidr, strict=False)[DNS_ADDRESS_INDEX]) if cidr else "",
+        )

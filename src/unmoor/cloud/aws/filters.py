@@ -50,11 +50,12 @@ def split_list(value: str) -> list[str]:
 
 def _to_filter(key: str, value: str, id_filter: str) -> JSON:
     if key in ID_FILTERS:
-        return {"Name": id_filter, "Values": [_to_literal(item) for item in split_list(value)]}
+        return {"Name": id_filter, "Values": [to_literal(item) for item in split_list(value)]}
     if value == WILDCARD:
-        return {"Name": "tag-key", "Values": [_to_literal(key)]}
+        return {"Name": "tag-key", "Values": [to_literal(key)]}
     return {"Name": f"tag:{key}", "Values": [to_pattern(value)]}
 
 
-def _to_literal(value: str) -> str:
+def to_literal(value: str) -> str:
+    """Escape a filter value so that it has no wildcards."""
     return to_pattern(value).replace(WILDCARD, rf"\{WILDCARD}")

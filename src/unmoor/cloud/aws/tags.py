@@ -5,24 +5,34 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from unmoor.model import names
+from unmoor.model.base import JSON
 
 MANAGED_BY = names.MANAGED_BY
 """The cluster name. Garbage collection and the IAM policy select by this tag, which no other
 controller sets."""
+CLUSTER_PREFIX = "kubernetes.io/cluster/"
 MACHINE = "unmoor.dev/machine"
 LAUNCH_TOKEN = "unmoor.dev/launch-token"  # noqa: S105 - a tag key
 
 
 def ownership(cluster: str) -> dict[str, str]:
     """Return the tags of every resource that unmoor creates for a cluster."""
-    return {f"kubernetes.io/cluster/{cluster}": "owned", MANAGED_BY: cluster}
+    return {CLUSTER_PREFIX + cluster: "owned", MANAGED_BY: cluster}
 
 
-def to_api(tags: Mapping[str, str]) -> list[dict[str, str]]:
-    """Convert to the EC2 form, sorted so that equal tags give equal requests."""
-    return [{"Key": key, "Value": value} for key, value in sorted(tags.items())]
+def specifications(resource_types: Iterable[str], tags: Mapping[str, str]) -> list[JSON]:
+    """Return EC2 TagSpecifications, sorted so that equal tags give equal requests."""
+    pairs = [{"Key": key, "Value": value} for key, value in sorted(tags.items())]
+    return [{"ResourceType": resource_type, "Tags": pairs} for resource_type in resource_types]
 
 
 def from_api(tags: Iterable[Mapping[str, str]]) -> dict[str, str]:
     """Convert from the EC2 form."""
     return {tag["Key"]: tag.get("Value", "") for tag in tags}
+
+
+def owning_clusters(tags: Mapping[str, str]) -> set[str]:
+    """Return the clusters that an instance's tags name as its owner."""
+    if MANAGED_BY in tags:
+        return {tags[MANAGED_BY]}
+    return {key.removeprefix(CLUSTER_PREFIX) for key in tags if key.startswith(CLUSTER_PREFIX)}

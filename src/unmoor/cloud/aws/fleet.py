@@ -1,0 +1,225 @@
+"""Builds the CreateFleet requests for one Machine. Pure: nothing is sent from here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
+from math import inf
+
+import msgspec
+
+from unmoor.cloud import choice
+from unmoor.cloud.aws import launch_templates, tags, user_data
+from unmoor.cloud.aws.cluster import ClusterInfo
+from unmoor.cloud.aws.launch_templates import LaunchTemplate, SharedSettings
+from unmoor.engine.pricing import TYPES_PER_MACHINE_MAX, Choice, is_special
+from unmoor.model import names, resources
+from unmoor.model.aws_settings import AWSSettings
+from unmoor.model.base import JSON
+from unmoor.model.instance import InstanceType, LaunchRequest, OfferingName
+from unmoor.model.node_template import Subnet
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.model.selection import Selection
+from unmoor.runtime.ports import CloudError
+
+MAX_TEMPLATE_CONFIGS = 50
+MAX_TAGS = 50
+MAX_TAG_KEY_CHARS = 127
+MAX_TAG_VALUE_CHARS = 256
+
+
+class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
+    """What a launch depends on. ``types`` are resolved for its node class, ``subnets`` by zone.
+
+    ``has_own_prices``: the user's prices differ from EC2's, so EC2 cannot rank the offerings.
+    """
+
+    request: LaunchRequest
+    types: tuple[InstanceType, ...]
+    selection: Selection
+    subnets: Mapping[str, Subnet]
+    cluster: ClusterInfo
+    settings: AWSSettings
+    has_own_prices: bool = False
+
+
+class Fleet(msgspec.Struct, frozen=True, kw_only=True):
+    """One CreateFleet call without its client token. ``overrides``: as sent, by offering."""
+
+    capacity_type: str
+    parameters: JSON
+    templates: tuple[LaunchTemplate, ...]
+    overrides: Mapping[OfferingName, JSON]
+    security_groups: tuple[str, ...]
+
+
+def plan(inputs: LaunchInputs) -> list[Fleet]:
+    """Return the fleets to try in order: spot, then on-demand. Raises CloudError("invalid")."""
+    choices = _select(inputs)
+    on_demand = [option for option in choices if option.offering.capacity_type == names.ON_DEMAND]
+    max_spot_price = min((option.order[0] for option in on_demand), default=inf)
+    spot = [
+        option
+        for option in choices
+        if option.offering.capacity_type == names.SPOT and option.order[0] <= max_spot_price
+    ]
+    return [_build(inputs, _cheapest_types(group)) for group in (spot, on_demand) if group]
+
+
+def _select(inputs: LaunchInputs) -> list[Choice]:
+    """Return the offerings that may be launched, cheapest first."""
+    request = inputs.request
+    try:
+        choices = [
+            option
+            for option in choice.suitable(inputs.types, request)
+            if option.offering.is_available and option.offering.zone in inputs.subnets
+        ]
+    except RequirementError as error:
+        raise CloudError("invalid", str(error)) from None
+    if not choices:
+        raise CloudError(
+            "invalid",
+            f"no instance type meets the requirements, fits {resources.render(request.requests)} "
+            f"and has an image and a subnet in awsnodetemplate/{request.node_class.name}; "
+            "widen the requirements or the selectors",
+        )
+    avoided = frozenset(request.avoid)
+    choices = [option for option in choices if option.name not in avoided] or choices
+    choices = [option for option in choices if not is_special(option.type)] or choices
+    return sorted(choices, key=lambda option: option.order)
+
+
+def _cheapest_types(choices: Sequence[Choice]) -> list[Choice]:
+    kept = list(dict.fromkeys(option.type.name for option in choices))[:TYPES_PER_MACHINE_MAX]
+    return [option for option in choices if option.type.name in kept]
+
+
+def _build(inputs: LaunchInputs, choices: Sequence[Choice]) -> Fleet:
+    request, capacity_type = inputs.request, choices[0].offering.capacity_type
+    templates: dict[str, LaunchTemplate] = {}
+    by_template: dict[str, list[JSON]] = {}
+    overrides: dict[OfferingName, JSON] = {}
+    for rank, (option, name, template) in enumerate(_with_templates(inputs, choices)):
+        if name not in by_template and len(by_template) == MAX_TEMPLATE_CONFIGS:
+            continue
+        override: JSON = {
+            "InstanceType": option.type.name,
+            "SubnetId": inputs.subnets[option.offering.zone].id,
+            "AvailabilityZone": option.offering.zone,
+        }
+        if template is not None:
+            templates[name] = template
+            override["ImageId"] = template.data["ImageId"]
+        if inputs.has_own_prices:
+            override["Priority"] = float(rank)
+        overrides[option.name] = override
+        by_template.setdefault(name, []).append(override)
+    own_tags = {tags.MACHINE: request.machine, tags.LAUNCH_TOKEN: request.token}
+    instance_tags = {"Name": request.machine} | _shared_tags(inputs) | own_tags
+    _check_tags(instance_tags, request.node_class.name)
+    parameters = {
+        "Type": "instant",
+        "LaunchTemplateConfigs": [
+            {
+                "LaunchTemplateSpecification": {"LaunchTemplateName": name, "Version": "$Latest"},
+                "Overrides": rows,
+            }
+            for name, rows in by_template.items()
+        ],
+        "TargetCapacitySpecification": {
+            "TotalTargetCapacity": 1,
+            "DefaultTargetCapacityType": capacity_type,
+        },
+        "TagSpecifications": tags.specifications(["instance", "volume", "fleet"], instance_tags),
+        **_allocation_strategy(capacity_type, has_own_prices=inputs.has_own_prices),
+        **({"Context": request.node_class.context} if request.node_class.context else {}),
+    }
+    return Fleet(
+        capacity_type=capacity_type,
+        parameters=parameters,
+        templates=tuple(templates.values()),
+        overrides=overrides,
+        security_groups=tuple(group.id for group in inputs.selection.security_groups),
+    )
+
+
+def _allocation_strategy(capacity_type: str, *, has_own_prices: bool) -> JSON:
+    if capacity_type == names.SPOT:
+        strategy = (
+            "capacity-optimized-prioritized" if has_own_prices else "price-capacity-optimized"
+        )
+        return {"SpotOptions": {"AllocationStrategy": strategy}}
+    strategy = "prioritized" if has_own_prices else "lowest-price"
+    return {"OnDemandOptions": {"AllocationStrategy": strategy}}
+
+
+def _with_templates(
+    inputs: LaunchInputs, choices: Sequence[Choice]
+) -> Iterator[tuple[Choice, str, LaunchTemplate | None]]:
+    """Pair each offering with its launch template's name, and its content unless user-managed."""
+    request, capacity_type = inputs.request, choices[0].offering.capacity_type
+    node_class = request.node_class
+    if node_class.launch_template:
+        yield from ((option, node_class.launch_template, None) for option in choices)
+        return
+    shared = _shared_settings(inputs)
+    images = [(Requirements.from_api(ami.requirements), ami.id) for ami in inputs.selection.images]
+
+    @cache
+    def build(image: str, max_pods: int) -> tuple[str, LaunchTemplate]:
+        text = user_data.render(
+            node_class,
+            inputs.cluster,
+            labels=request.labels | {names.CAPACITY_TYPE: capacity_type},
+            taints=request.taints,
+            max_pods=max_pods,
+        )
+        template = launch_templates.build(shared, image, text, capacity_type)
+        return template.name, template
+
+    for option in choices:
+        labels = request.labels | option.type.labels
+        if image := next((ami for wanted, ami in images if wanted.allows(labels)), ""):
+            yield option, *build(image, option.type.capacity[resources.PODS])
+
+
+def _shared_settings(inputs: LaunchInputs) -> SharedSettings:
+    node_class = inputs.request.node_class
+    instance_profile = node_class.instance_profile or inputs.settings.default_instance_profile
+    if not instance_profile:
+        raise CloudError(
+            "invalid",
+            f"awsnodetemplate/{node_class.name}: spec.instanceProfile is not set; set it, or set "
+            "aws.defaultInstanceProfile",
+        )
+    return SharedSettings(
+        node_class=node_class,
+        instance_profile=instance_profile,
+        security_groups=[group.id for group in inputs.selection.security_groups],
+        tags=_shared_tags(inputs),
+        is_ipv6=inputs.cluster.is_ipv6,
+    )
+
+
+def _shared_tags(inputs: LaunchInputs) -> dict[str, str]:
+    """Later sources take precedence, so a user's tag never replaces an ownership tag."""
+    request = inputs.request
+    user_tags = inputs.settings.tags | request.node_class.tags
+    return user_tags | request.tags | tags.ownership(request.cluster)
+
+
+def _check_tags(instance_tags: Mapping[str, str], node_class: str) -> None:
+    where = f"awsnodetemplate/{node_class}: spec.tags, or aws.tags"
+    if len(instance_tags) > MAX_TAGS:
+        excess = len(instance_tags) - MAX_TAGS
+        problem = f"an instance would have {len(instance_tags)} tags, and EC2 allows {MAX_TAGS}"
+        raise CloudError("invalid", f"{where}: {problem}; remove {excess}")
+    for key, value in instance_tags.items():
+        is_too_long = len(key) > MAX_TAG_KEY_CHARS or len(value) > MAX_TAG_VALUE_CHARS
+        if is_too_long or key.lower().startswith("aws:"):
+            raise CloudError(
+                "invalid",
+                f"{where}: EC2 rejects tag {key[:40]!r}; use a key of at most {MAX_TAG_KEY_CHARS} "
+                f"characters without the prefix aws:, and a value of at most {MAX_TAG_VALUE_CHARS}",
+            )

@@ -1,0 +1,250 @@
+"""Launches at most one instance for a launch token, whatever response is lost.
+
+EC2 honours a client token only for identical parameters, spends it even when the fleet launches
+nothing, and may not show a new instance for minutes. So:
+
+* The launch token is also an instance tag, which is looked up before every launch.
+* The n-th fleet of a launch has the client token ``hash(launch token, n)``. Fleet n + 1 is sent
+  only after EC2 has answered that fleet n launched nothing. A restarted process starts at 0, and
+  gets either the earlier answer or a parameter mismatch.
+* A mismatch means that an earlier call reached EC2. Only the tag is checked from then on.
+* Every other error keeps the launch token, except for a lack of capacity.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+
+import structlog
+
+from unmoor.cloud.aws import errors
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.cloud.aws.discovery import Discovery
+from unmoor.cloud.aws.errors import AwsError
+from unmoor.cloud.aws.fleet import Fleet
+from unmoor.cloud.aws.instances import Instances, provider_id
+from unmoor.cloud.aws.launch_templates import LaunchTemplates
+from unmoor.model.base import JSON
+from unmoor.model.instance import CloudInstance, InstanceState, LaunchRequest, OfferingName
+from unmoor.model.moment import HOUR, MINUTE
+from unmoor.model.resources import PODS
+from unmoor.runtime.ports import Clock, CloudError, Unreachable
+
+CONSISTENCY_WINDOW_S = 5 * MINUTE
+"""How long EC2 may take to show a new instance."""
+STATE_TTL_S = HOUR
+
+log = structlog.get_logger()
+
+
+@dataclass
+class _TokenState:
+    """What this process knows about a launch token. Losing it costs time only.
+
+    ``spent``: fleets that launched nothing. ``unanswered``: the fleet whose response was lost.
+    """
+
+    used_at: float
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    spent: int = 0
+    unanswered: Fleet | None = None
+    mismatch_at: float | None = None
+    instance: CloudInstance | None = None
+
+
+class Launcher:
+    """Sends the fleets of a launch in order, until one returns an instance."""
+
+    def __init__(
+        self,
+        client: AwsClient,
+        clock: Clock,
+        instances: Instances,
+        templates: LaunchTemplates,
+        discovery: Discovery,
+    ) -> None:
+        """Start without any known token."""
+        self._client = client
+        self._clock = clock
+        self._instances = instances
+        self._templates = templates
+        self._discovery = discovery
+        self._tokens: dict[str, _TokenState] = {}
+
+    async def launch(
+        self, request: LaunchRequest, plan: Callable[[], Awaitable[Sequence[Fleet]]]
+    ) -> CloudInstance:
+        """Return the token's instance. ``plan`` is called only if there is none yet."""
+        state = self._state(request.token)
+        async with state.lock:
+            try:
+                instance = await self._instances.find_by_token(request.token) or state.instance
+                if instance is None and state.mismatch_at is None:
+                    instance = state.instance = await self._create(request, state, plan)
+            except CloudError as error:
+                if isinstance(error, AwsError) and error.code == errors.TOKEN_MISMATCH:
+                    state.mismatch_at, instance = self._clock.now().mono, None
+                else:
+                    # A copy: discovery and batches hand one error to several callers.
+                    raise CloudError(
+                        error.kind,
+                        error.message,
+                        sold_out=error.sold_out,
+                        keeps_token=error.kind != "insufficient-capacity",
+                    ) from None
+        if instance is not None:
+            return instance
+        assert state.mismatch_at is not None
+        if self._clock.now().mono < state.mismatch_at + CONSISTENCY_WINDOW_S:
+            raise Unreachable("an earlier launch call reached EC2; waiting for its instance")
+        raise CloudError("failed", "an earlier launch call reached EC2 and launched no instance")
+
+    def _state(self, token: str) -> _TokenState:
+        """Return a token's state, and drop expired ones. The dict is in order of last use."""
+        now = self._clock.now().mono
+        state = self._tokens[token] = self._tokens.pop(token, _TokenState(now))
+        state.used_at = now
+        while self._tokens[oldest := next(iter(self._tokens))].used_at + STATE_TTL_S < now:
+            del self._tokens[oldest]
+        return state
+
+    async def _create(
+        self,
+        request: LaunchRequest,
+        state: _TokenState,
+        plan: Callable[[], Awaitable[Sequence[Fleet]]],
+    ) -> CloudInstance:
+        fleets = list(await plan())
+        if (resent := state.unanswered) is not None:
+            others = [fleet for fleet in fleets if fleet.capacity_type != resent.capacity_type]
+            fleets = [resent, *others]
+        sold_out: list[OfferingName] = []
+        failures: list[JSON] = []
+        for fleet in fleets:
+            response = await self._create_fleet(request, state, fleet)
+            failures = response.get("Errors", [])
+            sold_out += self._record_stock_outs(fleet, failures)
+            if result := _launched(response):
+                instance = self._instance(request, fleet, result, tuple(sold_out))
+                self._discovery.record_launch(instance.subnet, request.requests.get(PODS, 1))
+                return instance
+            if not failures or not _codes(failures) <= errors.NO_CAPACITY:
+                raise _fleet_error(failures)
+            if _codes(failures) - errors.STOCK_OUT:
+                problem = _fleet_error(failures).message
+                log.warning("fleet launched no instance", machine=request.machine, problem=problem)
+        message = _fleet_error(failures).message
+        raise CloudError("insufficient-capacity", message, sold_out=tuple(sold_out))
+
+    async def _create_fleet(self, request: LaunchRequest, state: _TokenState, fleet: Fleet) -> JSON:
+        """Send a fleet; if a launch template has disappeared, recreate it and retry once."""
+        response: JSON = {}
+        for is_retry in (False, True):
+            await asyncio.gather(
+                *(
+                    self._templates.ensure(template, recreate=is_retry)
+                    for template in fleet.templates
+                )
+            )
+            try:
+                response = await self._send(request, state, fleet)
+            except AwsError as error:
+                if is_retry or not fleet.templates or error.code not in errors.TEMPLATE_NOT_FOUND:
+                    raise
+                continue
+            is_missing = _codes(response.get("Errors", [])) & errors.TEMPLATE_NOT_FOUND
+            if _launched(response) or not (is_missing and fleet.templates):
+                break
+        return response
+
+    async def _send(self, request: LaunchRequest, state: _TokenState, fleet: Fleet) -> JSON:
+        token = hashlib.sha256(f"{request.token}/{state.spent}".encode()).hexdigest()
+        state.unanswered = fleet
+        try:
+            response = await self._client.call(
+                "ec2:CreateFleet", ClientToken=token, **fleet.parameters
+            )
+        except AwsError as error:
+            if error.kind != "rate-limited":
+                state.unanswered = None
+            if error.code not in errors.NO_CAPACITY:
+                raise
+            response = {"Errors": [{"ErrorCode": error.code}]}
+        state.unanswered = None
+        state.spent += not _launched(response)
+        return response
+
+    def _record_stock_outs(self, fleet: Fleet, failures: Sequence[JSON]) -> list[OfferingName]:
+        """Return the offerings without capacity. An error without an override applies to all."""
+        sold_out: dict[OfferingName, None] = {}
+        for failure in failures:
+            if failure.get("ErrorCode") not in errors.NO_CAPACITY:
+                continue
+            for offering, override in _matching_overrides(fleet, failure):
+                sold_out[offering] = None
+                if failure["ErrorCode"] == errors.SUBNET_FULL:
+                    self._discovery.mark_full(override["SubnetId"])
+        return list(sold_out)
+
+    def _instance(
+        self, request: LaunchRequest, fleet: Fleet, result: JSON, sold_out: tuple[OfferingName, ...]
+    ) -> CloudInstance:
+        """Build the instance from the response: DescribeInstances may not show it yet."""
+        matches = _matching_overrides(fleet, result)
+        if len(matches) != 1:
+            raise Unreachable("ec2:CreateFleet did not name its offering; waiting for the instance")
+        offering, override = matches[0]
+        return CloudInstance(
+            provider_id=provider_id(offering.zone, result["InstanceIds"][0]),
+            state=InstanceState.PENDING,
+            instance_type=offering.instance_type,
+            zone=offering.zone,
+            capacity_type=offering.capacity_type,
+            cluster=request.cluster,
+            token=request.token,
+            machine=request.machine,
+            image=override.get("ImageId", ""),
+            subnet=override["SubnetId"],
+            security_groups=fleet.security_groups,
+            launched_at=self._clock.now().wall,
+            sold_out=sold_out,
+        )
+
+
+def _launched(response: JSON) -> JSON | None:
+    """Return the result that has an instance. It means success, whatever errors come with it."""
+    return next((item for item in response.get("Instances", ()) if item.get("InstanceIds")), None)
+
+
+def _codes(failures: Sequence[JSON]) -> set[str]:
+    return {failure.get("ErrorCode", "") for failure in failures}
+
+
+def _matching_overrides(fleet: Fleet, result: JSON) -> list[tuple[OfferingName, JSON]]:
+    """Return the overrides that agree with the one that a result or an error echoes."""
+    echoed = result.get("LaunchTemplateAndOverrides", {}).get("Overrides", {})
+    keys = echoed.keys() & {"InstanceType", "SubnetId", "AvailabilityZone"}
+    return [
+        (offering, override)
+        for offering, override in fleet.overrides.items()
+        if all(override[key] == echoed[key] for key in keys)
+    ]
+
+
+def _fleet_error(failures: Sequence[JSON]) -> CloudError:
+    """Report the failure that most needs action: other errors, then quotas, then stock-outs."""
+    if not failures:
+        return CloudError("failed", "ec2:CreateFleet returned neither an instance nor an error")
+    failure = min(
+        failures,
+        key=lambda item: (
+            item.get("ErrorCode") in errors.NO_CAPACITY,
+            item.get("ErrorCode") in errors.STOCK_OUT,
+        ),
+    )
+    code, message = failure.get("ErrorCode", ""), failure.get("ErrorMessage", "")
+    error = errors.classify("ec2:CreateFleet", code, message)
+    return error if isinstance(error, CloudError) else CloudError("failed", str(error))

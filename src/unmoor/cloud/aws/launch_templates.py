@@ -1,0 +1,157 @@
+"""Launch templates: one for each distinct content, named by its hash, deleted when unused."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import math
+from collections.abc import Sequence
+
+import msgspec
+
+from unmoor.cloud.aws import errors, filters, tags
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.cloud.aws.errors import AwsError
+from unmoor.model import names, quantity
+from unmoor.model.base import JSON, without_nulls
+from unmoor.model.ec2_capacity import GIB
+from unmoor.model.moment import MINUTE
+from unmoor.model.node_class import NodeClass
+from unmoor.model.node_template import BlockDevice, BlockDeviceMapping
+from unmoor.runtime.ports import Clock
+
+NAME_PREFIX = "unmoor.dev/"
+UNUSED_TTL_S = 10 * MINUTE
+DEFAULT_HOP_LIMIT = 2
+
+_DEFAULT_VOLUMES = {
+    "Bottlerocket": {"/dev/xvda": "4Gi", "/dev/xvdb": "20Gi"},
+    "Windows2019": {"/dev/sda1": "50Gi"},
+    "Windows2022": {"/dev/sda1": "50Gi"},
+    "Custom": {},
+}
+_LINUX_VOLUMES = {"/dev/xvda": "20Gi"}
+
+
+class LaunchTemplate(msgspec.Struct, frozen=True):
+    """The content of one launch template."""
+
+    data: JSON
+    tags: dict[str, str]
+
+    @property
+    def name(self) -> str:
+        """Equal content has an equal name, in every process."""
+        content = msgspec.json.encode(self, order="sorted")
+        return NAME_PREFIX + hashlib.sha256(content).hexdigest()[:24]
+
+
+class SharedSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """What all launch templates of one launch have in common."""
+
+    node_class: NodeClass
+    instance_profile: str
+    security_groups: Sequence[str]
+    tags: dict[str, str]
+    is_ipv6: bool
+
+
+def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str) -> LaunchTemplate:
+    """Return the launch template for one image, user data and capacity type."""
+    node_class, metadata = shared.node_class, shared.node_class.metadata_options
+    interface = {"DeviceIndex": 0, "Groups": list(shared.security_groups)}
+    tagged = ["network-interface"] + ["spot-instances-request"] * (capacity_type == names.SPOT)
+    data = {
+        "ImageId": image,
+        "UserData": base64.b64encode(user_data.encode()).decode() or None,
+        "IamInstanceProfile": {"Name": shared.instance_profile},
+        "NetworkInterfaces": [
+            interface | ({"PrimaryIpv6": True, "Ipv6AddressCount": 1} if shared.is_ipv6 else {})
+        ],
+        "MetadataOptions": {
+            "HttpEndpoint": metadata.http_endpoint or "enabled",
+            "HttpProtocolIpv6": metadata.http_protocol_ipv6 or "disabled",
+            "HttpPutResponseHopLimit": metadata.http_put_response_hop_limit or DEFAULT_HOP_LIMIT,
+            "HttpTokens": metadata.http_tokens or "required",
+            "InstanceMetadataTags": "disabled",
+        },
+        "BlockDeviceMappings": [_block_device(mapping) for mapping in _mappings(node_class)]
+        or None,
+        "Monitoring": {"Enabled": node_class.detailed_monitoring},
+        "TagSpecifications": tags.specifications(tagged, shared.tags),
+    }
+    return LaunchTemplate(without_nulls(data), shared.tags)
+
+
+def _mappings(node_class: NodeClass) -> Sequence[BlockDeviceMapping]:
+    return node_class.block_device_mappings or [
+        BlockDeviceMapping(
+            device_name=device, ebs=BlockDevice(volume_size=size, volume_type="gp3", encrypted=True)
+        )
+        for device, size in _DEFAULT_VOLUMES.get(node_class.ami_family, _LINUX_VOLUMES).items()
+    ]
+
+
+def _block_device(mapping: BlockDeviceMapping) -> JSON:
+    ebs = mapping.ebs or BlockDevice()
+    size = ebs.volume_size
+    return {
+        "DeviceName": mapping.device_name,
+        "Ebs": {
+            "DeleteOnTermination": ebs.delete_on_termination,
+            "Encrypted": ebs.encrypted,
+            "Iops": ebs.iops,
+            "KmsKeyId": ebs.kms_key_id,
+            "SnapshotId": ebs.snapshot_id,
+            "Throughput": ebs.throughput,
+            "VolumeSize": size and -(-quantity.parse(size) // (GIB * quantity.NANO)),
+            "VolumeType": ebs.volume_type,
+        },
+    }
+
+
+class LaunchTemplates:
+    """Creates launch templates on demand, and deletes the cluster's unused ones."""
+
+    def __init__(self, client: AwsClient, clock: Clock) -> None:
+        """Start without any known template."""
+        self._client = client
+        self._clock = clock
+        self._used_at: dict[str, float] = {}
+        self._locks: dict[str, asyncio.Lock] = {}
+
+    async def ensure(self, template: LaunchTemplate, *, recreate: bool = False) -> None:
+        """Create a template, unless it is known to exist and ``recreate`` is False."""
+        name = template.name
+        async with self._locks.setdefault(name, asyncio.Lock()):
+            if recreate or name not in self._used_at:
+                try:
+                    await self._client.call(
+                        "ec2:CreateLaunchTemplate",
+                        LaunchTemplateName=name,
+                        LaunchTemplateData=template.data,
+                        TagSpecifications=tags.specifications(["launch-template"], template.tags),
+                    )
+                except AwsError as error:
+                    if error.code != errors.TEMPLATE_EXISTS:
+                        raise
+            self._used_at[name] = self._clock.now().mono
+
+    async def delete_unused(self, cluster: str) -> None:
+        """Delete templates that no launch has used lately, those of earlier processes too."""
+        items = await self._client.paginate(
+            "ec2:DescribeLaunchTemplates",
+            "LaunchTemplates",
+            Filters=[{"Name": f"tag:{tags.MANAGED_BY}", "Values": [filters.to_literal(cluster)]}],
+            MaxResults=200,
+        )
+        for name in (item["LaunchTemplateName"] for item in items):
+            if not name.startswith(NAME_PREFIX):
+                continue
+            async with self._locks.setdefault(name, asyncio.Lock()):
+                if self._clock.now().mono < self._used_at.get(name, -math.inf) + UNUSED_TTL_S:
+                    continue
+                self._used_at.pop(name, None)
+                await self._client.call("ec2:DeleteLaunchTemplate", LaunchTemplateName=name)
+            self._locks.pop(name, None)

@@ -1,0 +1,150 @@
+"""The cloud port on EC2."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import structlog
+
+from unmoor.cloud import choice
+from unmoor.cloud.aws import fleet, instances, launch_templates
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.cloud.aws.cluster import ClusterInfo, ClusterInfoProvider
+from unmoor.cloud.aws.discovery import Discovery
+from unmoor.cloud.aws.instance_types import InstanceTypeProvider
+from unmoor.cloud.aws.launch import Launcher
+from unmoor.cloud.plugins import CloudContext
+from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
+from unmoor.model.node_model import resolve_types
+from unmoor.model.selection import Selection, Wish, empty_selectors
+from unmoor.runtime.ports import CloudError, PortError
+
+log = structlog.get_logger()
+
+
+@asynccontextmanager
+async def connect(context: CloudContext) -> AsyncIterator[AwsCloud]:
+    """The entry point ``aws``. Raises CloudError when no region is configured."""
+    client = AwsClient(lambda: context.settings().aws, context.clock, region=context.region)
+    async with client:
+        cloud = AwsCloud(client, context)
+        cleanup = asyncio.create_task(cloud.clean_up_launch_templates())
+        try:
+            yield cloud
+        finally:
+            cleanup.cancel()
+            await asyncio.gather(cleanup, cloud.aclose(), return_exceptions=True)
+
+
+class AwsCloud:
+    """Implements ``runtime.ports.Cloud``."""
+
+    scheme = instances.SCHEME
+
+    def __init__(self, client: AwsClient, context: CloudContext) -> None:
+        """Assemble the parts; nothing is sent yet."""
+        self._context = context
+        self._cluster = ClusterInfoProvider(client, context)
+        self._types = InstanceTypeProvider(client, context.settings, context.clock)
+        self._discovery = Discovery(client, context.settings, context.clock, self._cluster.get)
+        self._instances = instances.Instances(client, context.cluster)
+        self._templates = launch_templates.LaunchTemplates(client, context.clock)
+        self._launcher = Launcher(
+            client, context.clock, self._instances, self._templates, self._discovery
+        )
+        self._listed: tuple[InstanceType, ...] = ()
+        self._priced: tuple[InstanceType, ...] = ()
+        self._by_name: dict[str, InstanceType] = {}
+        self._has_launched = asyncio.Event()
+
+    async def create(self, request: LaunchRequest) -> CloudInstance:
+        """Launch an instance, or return the one that the token has launched."""
+        self._has_launched.set()
+        instance = await self._launcher.launch(request, lambda: self._plan(request))
+        try:
+            await self.instance_types()
+        except CloudError as error:
+            raise CloudError(error.kind, error.message, keeps_token=True) from None
+        listed = tuple(filter(None, [self._by_name.get(instance.instance_type)]))
+        resolved = resolve_types(listed, request.node_class, None, self._context.settings().aws)
+        return instances.with_type_details(instance, next(iter(resolved), None), request.labels)
+
+    async def get(self, provider_id: str) -> CloudInstance:
+        """Return one instance. Its state does not depend on the instance types being available."""
+        instance = await self._instances.get(provider_id)
+        if not self._by_name:
+            with suppress(PortError):
+                await self.instance_types()
+        return instances.with_type_details(instance, self._by_name.get(instance.instance_type), {})
+
+    async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
+        """Return the instances that unmoor launched for a cluster."""
+        return await self._instances.list(cluster)
+
+    async def terminate(self, provider_id: str) -> None:
+        """Terminate an instance."""
+        await self._instances.terminate(provider_id)
+
+    async def instance_types(self) -> tuple[InstanceType, ...]:
+        """Return the region's instance types, with the user's prices applied."""
+        listed, book = await self._types.list(), self._context.price_book
+        if listed is not self._listed:
+            self._listed, self._priced = listed, book.applied(listed) if book else listed
+            self._by_name = {instance_type.name: instance_type for instance_type in self._priced}
+        return self._priced
+
+    async def discover(self, wish: Wish) -> Selection:
+        """Return what a node template's selectors match."""
+        return await self._discovery.resolve(wish)
+
+    async def aclose(self) -> None:
+        """Stop a running refresh of the instance types."""
+        await self._types.aclose()
+
+    async def clean_up_launch_templates(self) -> None:
+        """Delete unused launch templates until cancelled.
+
+        It starts with the first launch, so that a standby or an observer deletes nothing.
+        """
+        await self._has_launched.wait()
+        while True:
+            await self._context.clock.sleep(launch_templates.UNUSED_TTL_S)
+            try:
+                await self._templates.delete_unused(self._context.cluster())
+            except PortError as error:
+                log.warning("unused launch templates were not deleted", problem=str(error))
+
+    async def _plan(self, request: LaunchRequest) -> tuple[fleet.Fleet, ...]:
+        node_class, selectors = request.node_class, request.node_class.selectors
+        if selectors is None:
+            raise CloudError(
+                "invalid",
+                f"machine/{request.machine} has no node template; set spec.providerRef of its "
+                "Provisioner to an existing AWSNodeTemplate",
+            )
+        selection = await self._discovery.resolve_for_launch(selectors)
+        if fields := empty_selectors(selectors, selection):
+            raise CloudError(
+                "invalid",
+                f"awsnodetemplate/{node_class.name}: {', '.join(fields)} matches nothing; "
+                "correct the selector, or tag the resources",
+            )
+        needs_cluster = not node_class.launch_template and node_class.ami_family != "Custom"
+        settings, book = self._context.settings().aws, self._context.price_book
+        types = await self.instance_types()
+        inputs = fleet.LaunchInputs(
+            request=request,
+            types=resolve_types(
+                choice.named_types(types, request), node_class, selection, settings
+            ),
+            selection=selection,
+            subnets=self._discovery.pick_subnets(selection),
+            cluster=await self._cluster.get()
+            if needs_cluster
+            else ClusterInfo(name=request.cluster),
+            settings=settings,
+            has_own_prices=book is not None and bool(book.listed),
+        )
+        return tuple(fleet.plan(inputs))

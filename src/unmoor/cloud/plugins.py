@@ -1,0 +1,52 @@
+"""Finds cloud providers in the entry point group ``unmoor.clouds``.
+
+An entry point is a callable that takes a ``CloudContext`` and returns an async context manager,
+which yields a ``runtime.ports.Cloud``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from importlib.metadata import entry_points
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.cloud.fencing import PluginError
+from unmoor.model.prices import PriceBook
+from unmoor.model.settings import Settings
+from unmoor.runtime.ports import Api, Clock, Cloud
+
+GROUP = "unmoor.clouds"
+
+
+class CloudContext(msgspec.Struct, frozen=True, kw_only=True):
+    """What a provider may use. ``settings`` and ``cluster`` return the current values.
+
+    ``api`` is None when only instance types are read. ``region`` overrides the provider's own
+    configuration. ``price_book`` holds the user's prices, to apply on top of the provider's.
+    """
+
+    clock: Clock
+    settings: Callable[[], Settings] = Settings
+    cluster: Callable[[], str] = str
+    api: Api | None = None
+    region: str = ""
+    price_book: PriceBook | None = None
+
+
+CloudFactory: TypeAlias = Callable[[CloudContext], AbstractAsyncContextManager[Cloud]]
+
+
+def load(name: str) -> CloudFactory:
+    """Import the provider with this name. Raises PluginError."""
+    installed = entry_points(group=GROUP)
+    if name not in installed.names:
+        known = ", ".join(sorted(installed.names)) or "none"
+        raise PluginError(f"cloud provider {name!r} is not installed; use one of: {known}")
+    try:
+        factory: CloudFactory = installed[name].load()
+    except Exception as error:
+        raise PluginError(f"cloud provider {name!r} failed to load: {error!r}") from error
+    return factory
