@@ -62,7 +62,7 @@ def dump(
 
     if file == STDOUT and sys.stdout.isatty():
         raise click.UsageError("name a FILE, as in cluster.json.gz, or redirect the output")
-    prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest)
+    prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest, cloud=source.cloud)
     with reading(source, keeps_raw=True) as found:
         survey = assembly.assemble(found, prices, source.cluster_name)
         anonymiser = None

@@ -51,6 +51,7 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
     cls=Command,
     examples=(
         "unmoor plan",
+        "unmoor plan --cloud aws",
         "unmoor plan --from examples/sample-cluster.json.gz -o html > plan.html",
         "unmoor plan --from dump.json --image ami-new --method drift",
         "unmoor plan --set provisioner/default.spec.ttlSecondsUntilExpired=86400 --at +2d",
@@ -165,6 +166,7 @@ def _planned(survey: Survey, asked: _Asked) -> document.Plan:
         source=survey.source,
         controller=str(survey.controller),
         prices=survey.prices,
+        substitute_price_region=survey.substitute_price_region or msgspec.UNSET,
         is_safe=survey.is_safe,
         warnings=(*about_input, *warnings, *found.warnings),
         left_out=tuple(

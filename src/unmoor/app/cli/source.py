@@ -36,6 +36,7 @@ class Source(NamedTuple):
     context: str = ""
     prices: str = ""
     keep_rest: bool = False
+    cloud: str = ""
     cluster_name: str = ""
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
@@ -60,6 +61,13 @@ _OPTIONS: tuple[Callable[[Any], Any], ...] = (
     ),
     click.option(
         "--keep-rest", is_flag=True, help="Use the catalogue for what the price file does not name."
+    ),
+    click.option(
+        "--cloud",
+        default="",
+        metavar="NAME",
+        help="In place of the catalogue: read the instance types and prices of the cluster's "
+        "region from this cloud provider, such as aws, with your credentials. Changes nothing.",
     ),
     click.option(
         "--cluster-name",
@@ -120,7 +128,7 @@ def read_survey(source: Source, *, keeps_raw: bool = False, edits: Sequence[str]
     """
     from unmoor.app.survey import assembly, offerings  # noqa: PLC0415 - heavy
 
-    prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest)
+    prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest, cloud=source.cloud)
     with reading(source, keeps_raw=keeps_raw) as found:
         survey = assembly.assemble(found, prices, source.cluster_name)
     if not edits:

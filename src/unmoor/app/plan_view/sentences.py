@@ -83,7 +83,13 @@ def saving(plan: Plan, usd_per_h: float | None, of_usd_per_h: float | None = Non
 
 
 def headline(plan: Plan) -> str:
-    """Give the whole plan in one sentence."""
+    """Give the whole plan in one sentence, and flag prices from another region."""
+    if isinstance(region := plan.substitute_price_region, str):
+        return f"{_outcome(plan)} Uses {region} prices, not those of the cluster's region."
+    return _outcome(plan)
+
+
+def _outcome(plan: Plan) -> str:
     before, after = plan.before, plan.after
     if not plan.commands:
         more = f" and gets {after.nodes - before.nodes:,} more" * (after.nodes > before.nodes)

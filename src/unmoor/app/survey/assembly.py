@@ -46,6 +46,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     prices: str = ""
     keep_rest: bool = False
+    cloud: str = ""
     cluster_name: str = ""
     namespace: str = settings.NAMESPACE
     settings_name: str = settings.CONFIG_MAP_NAME
@@ -58,7 +59,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     def read_prices(self) -> Prices:
         """Read ``prices``. Raises Failure."""
-        return Prices(self.prices, keeps_rest=self.keep_rest)
+        return Prices(self.prices, keeps_rest=self.keep_rest, cloud=self.cloud)
 
 
 @contextmanager
@@ -104,7 +105,9 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
     if not is_ours and not has_pools:
         for node in store.sorted(kinds.NODES):
             adoption.put(store, node_groups.with_standard_labels(node))
-    offer, about_prices = prices.offer(store.sorted(kinds.NODES), is_ours=is_ours)
+    offer, about_prices = prices.offer(
+        store.sorted(kinds.NODES), is_ours=is_ours, progress=found.progress
+    )
     store.record(Asked.INSTANCE_TYPES, store.identity.scheme, Answer(moment, offer.types))
     if is_ours:
         notes = [about_our_name(store)]
@@ -127,6 +130,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         controller=controller,
         types=offer.types,
         prices=offer.prices,
+        substitute_price_region=offer.substitute_region,
         left_out=left_out,
         unread=gaps.unread(found),
         notes=tuple(filter(None, (about_namespaces, *notes, *about_prices))),

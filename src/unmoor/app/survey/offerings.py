@@ -1,15 +1,19 @@
 """Which instance types does a plan choose from, and at what prices?
 
 For a simulated cluster: those of ``unmoor run``. For any other, the catalogue is moved to
-the cluster's zones, and the nodes add their own types, labels and allocatable resources.
+the cluster's zones, and the nodes add their own types, labels and allocatable resources. With
+``--cloud``, the account's list takes the place of the catalogue.
 
 Must not: invent a price.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
 
+import click
 from msgspec.structs import replace
 
 from unmoor.app import price_books
@@ -20,49 +24,93 @@ from unmoor.engine.places import capacity_of
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.node import Node
-from unmoor.model.prices import CAPACITY_TYPES, PriceBook
+from unmoor.model.prices import CAPACITY_TYPES
 from unmoor.model.quantity import QuantityError
 from unmoor.model.wording import counted, named
+
+if TYPE_CHECKING:
+    from unmoor.app.survey.cloud_types import CloudTypes
 
 UNKNOWN = "unknown"
 _OF_FAMILY = ("/instance-hypervisor", "/instance-cpu-manufacturer", "-in-transit-supported")
 """Labels that the catalogue lacks and that all virtual sizes of a family share."""
 
 
-class Prices:
-    """What ``--prices`` says; read before the cluster, so that a mistake shows at once."""
+class ClusterOffer(Offer, frozen=True):
+    """``substitute_region``: the region that the prices are from, if the cluster is in another."""
 
-    def __init__(self, given: str = "", *, keeps_rest: bool = False) -> None:
-        """``given``: a list of instance types, or as for ``price_books.offer``. Raises Failure."""
+    substitute_region: str = ""
+
+
+class Prices:
+    """What ``--prices`` and ``--cloud`` say; read before the cluster, so mistakes show at once."""
+
+    def __init__(self, given: str = "", *, keeps_rest: bool = False, cloud: str = "") -> None:
+        """``given``: a list of instance types, or as for ``price_books.offer``. Raises Failure.
+
+        ``cloud``: the provider whose types and prices replace the bundled catalogue.
+        """
         self._types = (type_file.read(given) if given else None) or ()
         self._has_catalogue = keeps_rest or not self._types
-        self._book: PriceBook = (
-            price_books.book_of("")
+        self._read_book = (
+            partial(price_books.book_of, "")
             if self._types
-            else price_books.book_of(given, keeps_rest=keeps_rest)
+            else partial(price_books.book_of, given, keeps_rest=keeps_rest)
         )
+        self._book = self._read_book()
+        self._cloud: CloudTypes | None = None
+        if cloud and not self._has_catalogue:
+            raise click.UsageError(
+                f"the instance types of {given} replace those of --cloud {cloud}: add --keep-rest "
+                "to use both"
+            )
+        if cloud:
+            from unmoor.app.survey import cloud_types  # noqa: PLC0415 - imports asyncio
 
-    def offer(self, nodes: Sequence[Node], *, is_ours: bool) -> tuple[Offer, list[str]]:
+            self._cloud = cloud_types.CloudTypes(cloud)
+
+    def offer(
+        self,
+        nodes: Sequence[Node],
+        *,
+        is_ours: bool,
+        progress: Callable[[str], None] = lambda _: None,
+    ) -> tuple[ClusterOffer, list[str]]:
         """Return what is on sale for a cluster with these nodes, and notes about the prices."""
         is_simulated = is_ours and not any(node.provider_id.startswith("aws:") for node in nodes)
-        bundled = catalogue.ec2_types if is_simulated else catalogue.all_ec2_types
-        base = bundled() if self._has_catalogue else ()
+        book, is_bundled = self._book, self._has_catalogue
+        notes: list[str] = []
+        if self._cloud is not None:
+            listing = self._cloud.read(nodes, progress)
+            base, is_simulated = _only_in_zones(listing.types, _values(nodes, names.ZONE)), False
+            book = self._read_book(base=listing.book)
+            is_bundled = listing.book.name == catalogue.list_name()
+            notes += listing.warnings
+        elif is_simulated:
+            base = catalogue.ec2_types() if self._has_catalogue else ()
+        else:
+            zones = _values(nodes, names.ZONE)
+            bundled = catalogue.all_ec2_types() if self._has_catalogue else ()
+            base = tuple(_in_zones(kind, zones) for kind in bundled)
         if not is_simulated:
             base = _for_cluster(base, nodes)
-        by_name = {one.name: one for one in (*self._book.applied(base), *self._types)}
+        by_name = {one.name: one for one in (*book.applied(base), *self._types)}
         types = tuple(by_name[name] for name in sorted(by_name))
         if not is_simulated:
             types = tuple(_labelled(types, nodes))
         books = [one.price_book for one in self._types[:1]]
-        books += [self._book.full_name] if self._has_catalogue else []
+        books += [book.full_name] if self._has_catalogue else []
         unpriced = [node for node in nodes if not _is_priced(node, by_name)]
-        notes = list(self._notes(types, nodes, unpriced))
+        notes += self._notes(types, unpriced)
         is_unknown = bool(nodes) and len(unpriced) == len(nodes)
-        return Offer(types, UNKNOWN if is_unknown else ", the rest ".join(books)), notes
+        home = catalogue.load().region if is_bundled and book.rest and not is_unknown else ""
+        away = tuple(region for region in _values(nodes, names.REGION) if home and region != home)
+        if away:
+            notes.append(f"catalogue prices are those of {home}, not of {named(away)}")
+        name = UNKNOWN if is_unknown else ", the rest ".join(books)
+        return ClusterOffer(types, name, home if away else ""), notes
 
-    def _notes(
-        self, types: Sequence[InstanceType], nodes: Sequence[Node], unpriced: Sequence[Node]
-    ) -> Iterator[str]:
+    def _notes(self, types: Sequence[InstanceType], unpriced: Sequence[Node]) -> Iterator[str]:
         if unpriced:
             which = named(_values(unpriced, names.INSTANCE_TYPE)) or "no instance type label"
             yield (
@@ -71,10 +119,6 @@ class Prices:
             )
         if self._book.listed and (idle := self._book.idle(types)):
             yield f"{self._book.name} prices what is not on sale: {named(idle)}"
-        if self._has_catalogue and self._book.rest and len(unpriced) < len(nodes):
-            home = catalogue.load().region
-            if away := tuple(one for one in _values(nodes, names.REGION) if one != home):
-                yield f"catalogue prices are those of {home}, not of {named(away)}"
 
 
 def _values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
@@ -102,7 +146,7 @@ def _for_cluster(listed: Sequence[InstanceType], nodes: Sequence[Node]) -> tuple
     is_ec2 = any(one.name in seen for one in listed) or all(
         node.provider_id.startswith("aws:") for node in nodes
     )
-    types = {one.name: _in_zones(one, zones) for one in listed if is_ec2}
+    types = {one.name: one for one in listed if is_ec2}
     for name, those in seen.items():
         labels = those[0].metadata.labels
         arch = labels.get(names.ARCH, "amd64")
@@ -124,6 +168,14 @@ def _for_cluster(listed: Sequence[InstanceType], nodes: Sequence[Node]) -> tuple
             known, allocatable=_least_allocatable(known, those) or known.allocatable
         )
     return tuple(types.values())
+
+
+def _only_in_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[InstanceType, ...]:
+    """Drop the offerings of other zones; none is added, as a cloud's list is complete."""
+    return tuple(
+        replace(kind, offerings=tuple(o for o in kind.offerings if not zones or o.zone in zones))
+        for kind in types
+    )
 
 
 def _in_zones(one: InstanceType, zones: Sequence[str]) -> InstanceType:

@@ -69,6 +69,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     ``source``: the files or the server. ``types``: what is on sale, as recorded in the store.
     ``prices``: the name of the price book, or "unknown". ``notes``: assumptions that were made.
     ``price_notes``: those of the notes that are about prices.
+    ``substitute_price_region``: the region that the prices are from, if the cluster is in another.
     ``raw``: the JSON of each object by kind and key, if it was asked for.
     ``is_one_namespace``: the pods look as if they were listed without ``-A``.
     ``unconverted``: what was read, if NodePools were converted from it.
@@ -80,6 +81,7 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     controller: Controller = Controller.UNMOOR
     types: tuple[InstanceType, ...] = ()
     prices: str = "unknown"
+    substitute_price_region: str = ""
     left_out: tuple[LeftOut, ...] = ()
     unread: tuple[Unread, ...] = ()
     notes: tuple[str, ...] = ()

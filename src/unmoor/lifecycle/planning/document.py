@@ -247,7 +247,8 @@ class Plan(Part):
     It isComplete when nothing more pays; end says why it ends. It isSafe unless something is
     missing from the input that could forbid a command. With whatIf it is about another cluster than
     the real one; it then has a baseline, unless either plan is cut short. The controller is what
-    runs the cluster now. The digest is a checksum of the other fields, by which unmoor apply
+    runs the cluster now. With substitutePriceRegion, the prices are from that region although the
+    cluster is in another. The digest is a checksum of the other fields, by which unmoor apply
     refuses an edited plan.
     """
 
@@ -266,6 +267,7 @@ class Plan(Part):
     source: str = ""
     controller: str = "unmoor"
     prices: str = "unknown"
+    substitute_price_region: str | msgspec.UnsetType = msgspec.UNSET
     is_safe: bool = True
     warnings: tuple[str, ...] = ()
     left_out: tuple[LeftOut, ...] = ()
