@@ -261,6 +261,7 @@ SPEC_10_4 = {
     "log_dedupe_s": 86400,
 }
 OURS = {
+    "scheduled_events_poll_s": 60,
     "power_poll_s": 10,
     "power_proof_s": 15,
     "reboot_limit_s": 900,

@@ -151,7 +151,9 @@ def test_what_is_not_gone_through_at_the_start_is_named_by_others(world: str) ->
 
 
 def test_every_row_can_wake() -> None:
-    assert [row.name for row in RECONCILERS if not row.wakes and not row.is_single] == []
+    assert [
+        row.name for row in RECONCILERS if not (row.wakes or row.woken_by or row.is_single)
+    ] == []
     assert len({row.name for row in RECONCILERS}) == len(RECONCILERS)
 
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from unmoor.lifecycle.effects import (
+    Acknowledge,
     AnyEffect,
     Avoid,
     Create,
@@ -29,7 +30,7 @@ from unmoor.lifecycle.effects import (
 from unmoor.model import names
 from unmoor.model.kinds import LEASES
 from unmoor.model.machine import Machine
-from unmoor.model.observation import ProblemKind
+from unmoor.model.observation import Asked, ProblemKind
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 from unmoor.policy.verdict import Reason, Verdict
@@ -120,6 +121,12 @@ def _done(effect: AnyEffect, view: View | None) -> Line | None:
                     **(_about(effect, effect.machine) if effect.machine else _why(effect)),
                 },
             )
+        case Acknowledge(notice=notice):
+            fields = {"id": notice.id, "kind": str(notice.kind), "detail": notice.detail}
+            return "debug", "handled interruption notice", fields
+        case Avoid(asked=Asked.STOCK_OUT):
+            fields = {"offering": effect.subject, **_why(effect)}
+            return "debug", "offering marked unavailable", fields
         case Avoid():
             offering = effect.subject.partition(" ")[2]
             return "debug", "offering left alone", {"offering": offering, **_why(effect)}

@@ -22,6 +22,7 @@ from unmoor.app import log_lines
 from unmoor.app.log_lines import Fields
 from unmoor.app.told import Told
 from unmoor.lifecycle.effects import (
+    Acknowledge,
     AnyEffect,
     Avoid,
     Create,
@@ -235,7 +236,7 @@ def _identity_of(effect: AnyEffect) -> tuple[str, str, str]:
             return what, f"{effect.ref} {effect.ref.uid}", effect.subresource
         case Create() | Delete() | Evict():
             return what, f"{effect.ref} {effect.ref.uid}", ""
-        case Launch():
+        case Launch() | Suppose():
             return what, str(effect.machine), ""
         case Terminate():
             return what, effect.provider_id, ""
@@ -245,7 +246,7 @@ def _identity_of(effect: AnyEffect) -> tuple[str, str, str]:
             return what, str(effect.regarding), effect.reason
         case Avoid():
             return what, effect.subject, ""
-        case Suppose():
-            return what, str(effect.machine), ""
+        case Acknowledge():
+            return what, effect.notice.queue, ""
         case Nominate():
             return what, "", ""

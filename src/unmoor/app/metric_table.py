@@ -182,6 +182,25 @@ TABLE = (
         "What would be paid less in an hour by these, where the prices are known.",
     ),
     Row(
+        "interruption_received_messages",
+        Kind.COUNTER,
+        ("message_type",),
+        "Messages received from the interruption queue, except malformed ones.",
+    ),
+    Row("interruption_deleted_messages", Kind.COUNTER, (), "Messages deleted from that queue."),
+    Row(
+        "interruption_message_latency_time_seconds",
+        Kind.HISTOGRAM,
+        (),
+        "From the cloud's event until its message was handled.",
+    ),
+    Row(
+        "interruption_actions_performed",
+        Kind.COUNTER,
+        ("action_type",),
+        "Machines that a notice deleted (`CordonAndDrain`) or only got an event (`NoAction`).",
+    ),
+    Row(
         "provisioner_limit",
         Kind.GAUGE,
         ("provisioner", "resource_type"),

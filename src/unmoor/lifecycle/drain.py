@@ -31,7 +31,7 @@ from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.wording import NAMED_MAX
 from unmoor.policy import drain as policy
-from unmoor.policy import eviction_order
+from unmoor.policy import eviction_order, reclaim
 from unmoor.policy.drain import Deadline, Plan
 from unmoor.policy.pods import Patience
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -124,7 +124,12 @@ def phase_of(view: View, node: Node, order: Order, memory: Memory, moment: Momen
         left_s = order.deadline.left_s(moment.wall)
         until = cordoned_at + view.settings.load_balancer_wait_s
         if order.leaves_load_balancers and moment.mono < until and not _presses(plan, left_s):
-            return LeavingLoadBalancers(until)
+            reclaim_s = reclaim.seconds_left(view, node, moment)
+            if reclaim_s is not None:
+                longest_s = max((pod.grace_s for pod in plan.waiting), default=0)
+                until = min(until, moment.after(reclaim_s - longest_s))
+            if moment.mono < until:
+                return LeavingLoadBalancers(until)
         is_over = left_s is not None and left_s <= -cadence.drain_cut_off_s  # E12
         if is_over and _had_their_chance(view, memory, moment):
             left = (*(pod.key for pod in plan.waiting), *(key for key, _ in unreadable))
@@ -247,7 +252,7 @@ def _evicting(
     moment: Moment,
 ) -> Progress:
     memory, left_s = known.memory, order.deadline.left_s(moment.wall)
-    plan = eviction_order.in_turn(view, node, phase.plan, moment, left_s)
+    plan = _select_evictions(view, node, phase.plan, memory, left_s, moment)
     asking: Step[Memory] | None = None
     if memory.over_at is None and left_s is not None and left_s <= 0:
         # Whoever is there without our knowing is to be told to go, too.
@@ -277,6 +282,19 @@ def _evicting(
         wake_at=earliest(asked.wake_at, moment.after(view.settings.cadence.drain_poll_s)),
     )
     return _progress(step if asking is None else join(step, asking), known)
+
+
+def _select_evictions(
+    view: View, node: Node, plan: Plan, memory: Memory, left_s: float | None, moment: Moment
+) -> Plan:
+    """A spot warning replaces the eviction order of a command: there is no time for it."""
+    reclaim_s = reclaim.seconds_left(view, node, moment)
+    if reclaim_s is None:
+        return eviction_order.in_turn(view, node, plan, moment, left_s)
+    if left_s is not None:
+        reclaim_s = min(reclaim_s, left_s - reclaim.MARGIN_S)
+    draining_s = moment.mono - memory.begun_at
+    return reclaim.select_evictions(view, plan, left_s=reclaim_s, draining_s=draining_s)
 
 
 def _cut_short(order: Order, plan: Plan, moment: Moment) -> list[tuple[AnyEffect, Verdict]]:

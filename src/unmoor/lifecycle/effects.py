@@ -20,6 +20,7 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.base import Condition, Key, Object, OwnerReference, Ref
 from unmoor.model.instance import LaunchRequest
+from unmoor.model.interruption import Interruption
 from unmoor.model.kinds import KINDS, ref_of
 from unmoor.model.node import Node
 from unmoor.model.observation import Asked
@@ -136,13 +137,24 @@ class Nominate(Effect, frozen=True, kw_only=True):
 
 
 class Avoid(Effect, frozen=True, kw_only=True):
-    """Keep in the view that machines of a provisioner do not come up in one offering.
+    """Keep in the view that an offering is to be avoided. It is of the droppable kind.
 
-    ``subject``: of ``Asked.NO_SHOW``. ``times``: how many in a row. It is of the droppable kind.
+    ``asked``: NO_SHOW when a provisioner's machines do not come up in it, STOCK_OUT when the cloud
+    is short of it. ``subject``: of that question. ``times``: how many in a row.
     """
 
     subject: str
     times: int
+    asked: Asked = Asked.NO_SHOW
+
+
+class Acknowledge(Effect, frozen=True, kw_only=True):
+    """Delete an interruption notice from its queue and from the view.
+
+    If the queue does not delete it, it delivers it again.
+    """
+
+    notice: Interruption
 
 
 class Suppose(Effect, frozen=True, kw_only=True):
@@ -167,6 +179,7 @@ AnyEffect: TypeAlias = (
     | Nominate
     | Avoid
     | Suppose
+    | Acknowledge
 )
 
 

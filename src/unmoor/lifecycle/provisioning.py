@@ -13,6 +13,7 @@ Must not: decide where a pod fits (``engine``), or launch (``launch``).
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
@@ -44,6 +45,7 @@ from unmoor.policy import (
     on_order,
     provisionable,
     recalling,
+    reclaim,
     stock,
 )
 from unmoor.policy.provisionable import Wanting
@@ -81,7 +83,7 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
     if not view.identity.cluster or not view.identity.scheme:
         return Step()  # nobody could launch anything, and nothing would be ours
     wanting = provisionable.find(view, moment)
-    batch = _batch(wanting, memory or Memory(), moment)
+    batch = _batch(view, wanting, memory or Memory(), moment)
     if not wanting.pods:
         return Step(memory=_at_rest(memory), verdicts=wanting.verdicts)
     due = batch.again_at if batch.began_at is None else _ends_at(batch, view.settings)
@@ -99,12 +101,15 @@ def _at_rest(memory: Memory | None) -> Memory | None:
     return Memory(scenery=memory.scenery, solver=memory.solver)
 
 
-def _batch(wanting: Wanting, memory: Memory, moment: Moment) -> Memory:
-    """Let pods that are new join the batch; the first of them begins one."""
+def _batch(view: View, wanting: Wanting, memory: Memory, moment: Moment) -> Memory:
+    """Let pods that are new join the batch; the first begins one, and a spot warning ends it."""
     uids = frozenset(pod.uid for pod in wanting.pods)
     if uids <= memory.known:
         return msgspec.structs.replace(memory, known=uids)
     began_at = moment.mono if memory.began_at is None else memory.began_at
+    nodes = {pod.node_name for pod in wanting.leaving if pod.uid not in memory.known}
+    if any((node := view.node(name)) and reclaim.reclaim_at(view, node) for name in nodes):
+        began_at = -math.inf
     return msgspec.structs.replace(memory, known=uids, began_at=began_at, latest_at=moment.mono)
 
 

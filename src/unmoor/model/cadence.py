@@ -294,6 +294,9 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     interruption_visibility_s: Annotated[
         float, Meta(description="how long a message taken from it is hidden from others")
     ] = 20.0
+    scheduled_events_poll_s: Annotated[
+        float, Meta(description="between two polls for the cloud's scheduled maintenance events")
+    ] = 1 * MINUTE
     # Telling people
     node_metrics_s: Annotated[float, Meta(description="between two measurements of the nodes")] = (
         5.0

@@ -180,6 +180,16 @@ class Machine(Object):
         return self.metadata.annotations.get(names.CONVERTED_FROM, "")
 
     @property
+    def reclaim_at(self) -> datetime | None:
+        """When the cloud reclaims its instance; None without a readable spot warning."""
+        text = self.metadata.annotations.get(names.RECLAIM_AT)
+        try:
+            time = datetime.fromisoformat(text) if text else None
+        except ValueError:
+            return None
+        return time if time is not None and time.tzinfo is not None else None
+
+    @property
     def managed_by(self) -> str:
         """The cluster whose unmoor runs it; "" makes it someone else's (decisions, "Ours")."""
         return self.metadata.annotations.get(names.MANAGED_BY, "")

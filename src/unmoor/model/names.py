@@ -164,6 +164,8 @@ OBSERVE = "unmoor.dev/observe"
 """On a Provisioner: what would be done with its nodes is recorded, and not done."""
 OBSERVED = "unmoor.dev/observed"
 """The label of a Disruption that was not carried out."""
+RECLAIM_AT = "unmoor.dev/reclaim-at"
+"""On a Machine, after a spot warning: when the cloud reclaims its instance (RFC 3339)."""
 DRAIN_DEADLINE = "unmoor.dev/drain-deadline"
 """On a Node: when its drain ends by force: a time (RFC 3339), or a duration from its deletion."""
 

@@ -65,6 +65,12 @@ class Asked(StrEnum):
     SUPPOSED = "supposed"
     """Which conditions would a machine have? (its uid) -> tuple of Condition; as with nominations,
     what we know ourselves, where we only observe"""
+    MESSAGES = "messages"
+    """Did the queue deliver any? (its name) -> how many; each is an answer to INTERRUPTION"""
+    SCHEDULED_EVENTS = "scheduled-events"
+    """Has the cloud scheduled any? (cluster) -> how many; each is an answer to INTERRUPTION"""
+    INTERRUPTION = "interruption"
+    """A notice that is not acknowledged yet (its id) -> Interruption"""
     OBJECT = "object"
     """What does the server itself say? (str of the Ref) -> the object is in the view"""
 

@@ -357,7 +357,6 @@ NOT_YET = frozenset(
         "aws.enablePodENI",
         "aws.enableENILimitedPodDensity",
         "aws.vmMemoryOverheadPercent",
-        "aws.interruptionQueueName",
         "aws.tags",
         "aws.reservedENIs",
         "cadence.unsyncedWait",
@@ -367,8 +366,6 @@ NOT_YET = frozenset(
         "cadence.notFoundGrace",
         "cadence.launchMemory",
         "cadence.discoveryMemory",
-        "cadence.interruptionWait",
-        "cadence.interruptionVisibility",
         "cadence.nodeMetrics",
     }
 )

@@ -16,10 +16,12 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
+from unmoor.model import names
 from unmoor.model.base import Key, Object, Ref
 from unmoor.model.disruption import Disruption
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.instance import CloudInstance
+from unmoor.model.interruption import instance_id
 from unmoor.model.kinds import KIND_OF, KINDS, Resource
 from unmoor.model.machine import Machine
 from unmoor.model.node import Node
@@ -51,6 +53,7 @@ class Identity(msgspec.Struct, frozen=True):
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
     has_fencing: bool = False
+    has_interruptions: bool = False
 
 
 class Unreadable(msgspec.Struct, frozen=True):
@@ -76,6 +79,20 @@ def _waiting(pod: Pod) -> tuple[str, ...]:
     return () if pod.spec.node_name or pod.is_terminal else ("",)
 
 
+def _instance_ids(machine: Machine) -> list[str]:
+    return [instance_id(claim) for claim in machine.claims]
+
+
+def _launching(machine: Machine) -> tuple[str, ...]:
+    return () if machine.claims or machine.is_deleting else ("",)
+
+
+def _awaited_by(machine: Machine) -> list[str]:
+    made_for = machine.metadata.annotations.get(names.MADE_FOR)
+    is_coming = not (machine.is_initialized or machine.is_deleting)
+    return made_for.split(",") if made_for and is_coming else []
+
+
 def _labels_of_selected(budget: PodDisruptionBudget) -> list[tuple[str, str, str]]:
     """A label that all whom it selects have; where none is sure, only the namespace."""
     selector = budget.spec.selector
@@ -96,6 +113,9 @@ INDEXES: tuple[Index, ...] = (
     Index("nodes_by_disruption", "Node", lambda node: _given(node.disruption)),
     Index("machines_by_provider_id", "Machine", lambda machine: _given(machine.provider_id)),
     Index("machines_by_claim", "Machine", lambda machine: machine.claims),
+    Index("machines_by_instance_id", "Machine", _instance_ids),
+    Index("machines_without_instance", "Machine", _launching),
+    Index("machines_by_awaiting_pod", "Machine", _awaited_by),
     Index("machines_by_provisioner", "Machine", lambda machine: _given(machine.provisioner_name)),
     Index("budgets_by_namespace", "PodDisruptionBudget", lambda budget: [budget.namespace]),
     Index("budgets_by_label", "PodDisruptionBudget", _labels_of_selected),
@@ -223,6 +243,18 @@ class View:
     def machines_claiming(self, provider_id: str) -> tuple[Machine, ...]:
         """The machines that stand for one cloud machine, or are linked to it: one, normally."""
         return self._by("machines_by_claim", "Machine", provider_id) if provider_id else ()
+
+    def machines_with_instance_id(self, instance: str) -> tuple[Machine, ...]:
+        """The machines whose provider id ends with this instance id."""
+        return self._by("machines_by_instance_id", "Machine", instance) if instance else ()
+
+    def machines_without_instance(self) -> tuple[Machine, ...]:
+        """The machines that have no provider id yet and are not being deleted."""
+        return self._by("machines_without_instance", "Machine", "")
+
+    def machines_coming_for(self, pod: Pod) -> tuple[Machine, ...]:
+        """The machines that were created for a pod and are not initialized yet."""
+        return self._by("machines_by_awaiting_pod", "Machine", "/".join(pod.key))
 
     def is_claimed(self, provider_id: str) -> bool:
         """Some machine stands for this cloud machine, or is linked to it."""

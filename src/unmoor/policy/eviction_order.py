@@ -30,7 +30,7 @@ from unmoor.model.node import Node
 from unmoor.model.observation import Asked, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy import drain, methods, settling
+from unmoor.policy import drain, methods, reclaim, settling
 from unmoor.policy.binding import NODES_IN_ORDER_MAX, has_new_claim, size_of, turns_of
 from unmoor.policy.drain import Plan, tier_of
 from unmoor.policy.pods import may_return
@@ -125,7 +125,9 @@ def _on_earlier_nodes(view: View, node: Node) -> Iterator[Pod]:
 def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
     """True while a pod waits for its turn in a command that has found a place for it."""
     node = view.node(pod.node_name)
-    command = view.disruption(node.disruption) if node is not None else None
+    if node is None or reclaim.reclaim_at(view, node) is not None:
+        return False
+    command = view.disruption(node.disruption)
     return command is not None and command.is_running and _is_on(view, command, moment)
 
 

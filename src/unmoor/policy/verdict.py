@@ -25,6 +25,8 @@ class Method(StrEnum):
     CONSOLIDATION = "consolidation"
     TERMINATION = "termination"
     """Somebody deleted the node or its machine."""
+    INTERRUPTION = "interruption"
+    """The cloud reclaims, stops or retires the instance."""
     DRAIN = "drain"
     """A person named the node: ``unmoor drain``."""
     PROVISIONING = "provisioning"
@@ -143,6 +145,10 @@ class Reason(StrEnum):
     BACK_IN_SERVICE = "back-in-service"
     FORCED_DETACH_PENDING = "forced-detach-pending"
     FORCE_DETACHED = "force-detached"
+    # Interruptions.
+    INTERRUPTED = "interrupted"
+    """What the cloud has announced for an instance."""
+    MALFORMED_MESSAGE = "malformed-message"
     # A machine's life (spec 6).
     INVALID = "invalid"
     INSUFFICIENT_CAPACITY = "insufficient-capacity"

@@ -21,8 +21,17 @@ from unmoor.runtime.informer import Informer, Report, ignore
 from unmoor.runtime.interpreter import Interpreter
 from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, Leader, LeaseTimes
 from unmoor.runtime.loop import Loop
-from unmoor.runtime.ports import Api, Clock, Cloud, Executor, Fencing, Query, Recorder
-from unmoor.runtime.reconciler import Reconciler
+from unmoor.runtime.ports import (
+    Api,
+    Clock,
+    Cloud,
+    Executor,
+    Fencing,
+    Interruptions,
+    Query,
+    Recorder,
+)
+from unmoor.runtime.reconciler import Reconciler, Where
 from unmoor.runtime.store import Store
 from unmoor.runtime.story import Observer, Story
 
@@ -69,6 +78,9 @@ class Ports(msgspec.Struct, frozen=True, kw_only=True):
     recorder: Recorder
     cloud: Cloud | None = None
     fencing: Fencing | None = None
+    interruptions: Interruptions | None = None
+    urgent_executor: Executor | None = None
+    """For provisioning. None: it shares ``executor``."""
     jitter: Callable[[], float]
 
 
@@ -109,12 +121,7 @@ class Controller:
         """
         self.ports = ports
         self.options = options
-        scheme = ports.cloud.scheme if ports.cloud is not None else ""
-        cluster = options.cluster or options.settings.aws.cluster_name
-        is_observing, namespace = options.is_observing, options.namespace
-        has_fencing = ports.fencing is not None
-        who = Identity(cluster, scheme, is_observing, namespace, options.settings_name, has_fencing)
-        self.store = Store(options.settings, who)
+        self.store = Store(options.settings, _identity(ports, options))
         self.story = Story()
         self.leader: Leader | None = None
         if options.lease is not None:
@@ -145,6 +152,7 @@ class Controller:
             observers=(self.story, *observers),
             may_act=self.leader.may_act if self.leader is not None else lambda: True,
         )
+        self.loop.executors[Where.URGENT_WORKER] = ports.urgent_executor or ports.executor
 
     @property
     def is_ready(self) -> bool:
@@ -206,8 +214,20 @@ class Controller:
         self.loop.wake_all()
 
 
+def _identity(ports: Ports, options: Options) -> Identity:
+    return Identity(
+        cluster=options.cluster or options.settings.aws.cluster_name,
+        scheme=ports.cloud.scheme if ports.cloud is not None else "",
+        is_observing=options.is_observing,
+        namespace=options.namespace,
+        settings_name=options.settings_name,
+        has_fencing=ports.fencing is not None,
+        has_interruptions=ports.interruptions is not None,
+    )
+
+
 def _interpreter(ports: Ports, store: Store) -> Interpreter:
-    return Interpreter(
+    interpreter = Interpreter(
         ports.api,
         store,
         ports.clock,
@@ -215,6 +235,8 @@ def _interpreter(ports: Ports, store: Store) -> Interpreter:
         recorder=ports.recorder,
         fencing=ports.fencing,
     )
+    interpreter.use_interruptions(ports.interruptions)
+    return interpreter
 
 
 def _say_nothing(_what: bool | str) -> None:  # noqa: FBT001 - as above

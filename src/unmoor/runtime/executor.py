@@ -1,9 +1,9 @@
 """Where a pass over the whole cluster runs in production: on a daemon thread of its own.
 
 The loop stays free for leases, probes, interruptions and SIGTERM. One thread, one pass after
-another. A pass cannot be stopped, so at the end of the process its result is dropped: nobody waits
-for the thread, and a daemon thread does not hold the interpreter up. (A ThreadPoolExecutor was
-rejected, because Python joins its threads at exit.)
+another; provisioning has an executor of its own. A pass cannot be stopped, so at the end of the
+process its result is dropped: nobody waits for the thread, and a daemon thread does not hold the
+interpreter up. (A ThreadPoolExecutor was rejected, because Python joins its threads at exit.)
 
 Two threads take turns at the interpreter. Whoever lets go of it, as each call of the system does,
 gets it back when the other's turn is over; at Python's own 5 ms for a turn, some tens of requests

@@ -15,6 +15,7 @@ Must not: know what a pass does.
 from __future__ import annotations
 
 import gc
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -33,17 +34,26 @@ class GarbageRests:
         """``aside_least``: so many objects may be set aside before all are searched again."""
         self._least = aside_least
         self._aside_max: int | None = None
+        self._lock = threading.Lock()
+        self._passes = 0
+        self._thresholds = gc.get_threshold()
 
     @contextmanager
     def during_pass(self) -> Iterator[None]:
-        """Search only what is new inside; set aside what remains."""
-        young, middle, old = gc.get_threshold()
-        gc.set_threshold(young, middle, NEVER)
+        """Search only what is new inside. The last of concurrent passes sets the rest aside."""
+        with self._lock:
+            if not self._passes:
+                self._thresholds = gc.get_threshold()
+                gc.set_threshold(*self._thresholds[:2], NEVER)
+            self._passes += 1
         try:
             yield
         finally:
-            gc.set_threshold(young, middle, old)
-            self._set_aside()
+            with self._lock:
+                self._passes -= 1
+                if not self._passes:
+                    gc.set_threshold(*self._thresholds)
+                    self._set_aside()
 
     def _set_aside(self) -> None:
         gc.freeze()

@@ -13,12 +13,13 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeAlias
 
 from unmoor.lifecycle import telling
 from unmoor.lifecycle.effects import (
+    Acknowledge,
     AnyEffect,
     Avoid,
     Create,
@@ -39,6 +40,7 @@ from unmoor.model.observation import OF_THE_API_SERVER, Answer, Asked, Problem, 
 from unmoor.model.selection import wish_in
 from unmoor.policy import stock
 from unmoor.runtime import expiry
+from unmoor.runtime.inbox import Inbox
 from unmoor.runtime.ports import (
     Api,
     ApiError,
@@ -46,6 +48,7 @@ from unmoor.runtime.ports import (
     Cloud,
     DeleteOptions,
     Fencing,
+    Interruptions,
     PortError,
     Query,
     Recorder,
@@ -76,7 +79,17 @@ _QUESTIONS: dict[Asked, Callable[[Cloud, str], Awaitable[Any]]] = {
 _BUG = Problem(ProblemKind.UNKNOWN, "a bug of ours")
 _Call: TypeAlias = Callable[[], Awaitable[Any]]
 _Asking: TypeAlias = (
-    Patch | Create | Delete | Evict | Launch | Terminate | Observe | Nominate | Avoid | Suppose
+    Patch
+    | Create
+    | Delete
+    | Evict
+    | Launch
+    | Terminate
+    | Observe
+    | Nominate
+    | Avoid
+    | Suppose
+    | Acknowledge
 )
 """What has an answer that must be waited for: everything but Publish."""
 
@@ -105,6 +118,11 @@ class Interpreter:
         self._calls = asyncio.Semaphore(CONCURRENT_CLOUD_MAX)
         self._fencing_calls = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
         self._looking_for_nodes = asyncio.Lock()
+        self._inbox = Inbox(None, store, clock)
+
+    def use_interruptions(self, interruptions: Interruptions | None) -> None:
+        """Receive and acknowledge interruption notices through this port."""
+        self._inbox = Inbox(interruptions, self._store, self._clock)
 
     async def execute(
         self, effects: tuple[AnyEffect, ...], may_act: MayAct = lambda: True
@@ -146,6 +164,10 @@ class Interpreter:
 
     def _permits(self, effect: _Asking) -> AbstractAsyncContextManager[None]:
         match effect:
+            case Acknowledge():
+                return self._inbox.acknowledgements
+            case Observe(asked=Asked.MESSAGES):
+                return nullcontext()  # A spot warning must not queue behind other calls.
             case Launch() | Terminate():
                 return self._calls
             case Observe() if effect.asked not in OF_THE_API_SERVER:
@@ -169,6 +191,8 @@ class Interpreter:
                 return await self._terminate(effect)
             case Observe():
                 return await self._observe(effect)
+            case Acknowledge():
+                return await self._inbox.acknowledge(effect.notice)
             case Nominate() | Avoid() | Suppose():
                 self._note(effect)
                 return None
@@ -179,7 +203,7 @@ class Interpreter:
             self._answer(Asked.SUPPOSED, effect.machine.uid, effect.conditions, None)
             return
         if isinstance(effect, Avoid):
-            self._answer(Asked.NO_SHOW, effect.subject, effect.times, None)
+            self._answer(effect.asked, effect.subject, effect.times, None)
             return
         for place, pods in effect.places.items():
             self._answer(Asked.NOMINATION, place, pods, None)
@@ -354,6 +378,8 @@ class Interpreter:
                 return problem
             case Asked.POWER:
                 return await self._record(asked, subject, lambda: self._power_state(effect.ref))
+            case Asked.MESSAGES | Asked.SCHEDULED_EVENTS:
+                return await self._record(asked, subject, lambda: self._inbox.fetch(asked, subject))
             case Asked.PODS:
                 return await self._roll_call(effect.subject)
             case Asked.NODES:

@@ -25,7 +25,7 @@ from unmoor.lifecycle.effects import Create, Evict, Launch, Observe, Publish, Te
 from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import KINDS, ref_of
 from unmoor.model.moment import Moment, earliest
-from unmoor.model.observation import ProblemKind
+from unmoor.model.observation import Asked, ProblemKind
 from unmoor.runtime.interpreter import Interpreter, MayAct
 from unmoor.runtime.ports import Clock, Executor
 from unmoor.runtime.queue import WorkQueue
@@ -77,7 +77,7 @@ class Loop:
         self.store = store
         self.interpreter = interpreter
         self.clock = clock
-        self.executor = executor
+        self.executors = {Where.WORKER: executor, Where.URGENT_WORKER: executor}
         self.may_act = may_act
         self._observers = tuple(observers)
         self._rows: list[_Row] = []
@@ -92,6 +92,7 @@ class Loop:
             for kind in row.wakes:
                 self._rows_of.setdefault(kind, []).append(row)
         self.store.subscribe(self._wake)
+        self.store.subscribe_answers(self._wake_for_answer)
         for row in self._rows:
             row.begin()
         async with asyncio.TaskGroup() as tasks:
@@ -142,6 +143,11 @@ class Loop:
         # A row that is held back looks again at any change whether it may go on.
         for row in self._rows if self.held_back else self._rows_of.get(kind, ()):
             row.wake(kind, old, new)
+
+    def _wake_for_answer(self, asked: Asked, subject: str) -> None:
+        for row in self._rows:
+            if row.reconciler.woken_by is asked:
+                row.enqueue(subject)
 
 
 class _Row:
@@ -199,6 +205,11 @@ class _Row:
         if len(self.queue):
             self._ready.set()
 
+    def enqueue(self, key: Key) -> None:
+        """Step one key as soon as possible."""
+        self.queue.add(key)
+        self._ready.set()
+
     def _keys_of(self, kind: str, old: Any | None, new: Any | None) -> list[Key]:
         found: list[Key] = []
         for keys in self.wakes.get(kind, ()):
@@ -230,7 +241,7 @@ class _Row:
                 await self._rest(self.queue.next_at())
                 continue
             self.in_flight += 1
-            if self.reconciler.where is Where.WORKER:
+            if self.reconciler.where is not Where.LOOP:
                 tasks.create_task(self._pass(key), name=f"{self.reconciler.name} {key}")
             else:
                 self._step(key, tasks)
@@ -277,7 +288,7 @@ class _Row:
         view = self._loop.store.freeze()
         memory = self.memories.get(key)
         try:
-            step = await self._loop.executor.run(
+            step = await self._loop.executors[self.reconciler.where].run(
                 lambda: self.reconciler.step(view, key, memory, moment)
             )
         except Exception:  # noqa: BLE001 - as above

@@ -20,6 +20,7 @@ from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import JSON, Ref
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest, OfferingName
+from unmoor.model.interruption import Interruption
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.selection import Selection, Wish
@@ -246,6 +247,27 @@ class Cloud(Protocol):
 
     async def discover(self, wish: Wish) -> Selection:
         """What the selectors of a node template find now; "invalid" when one means nothing."""
+        ...
+
+
+class Interruptions(Protocol):
+    """A cloud's interruption notices. Methods raise CloudError or Unreachable and nothing else."""
+
+    async def receive(
+        self, queue: str, *, wait_s: float, visibility_s: float
+    ) -> tuple[Interruption, ...]:
+        """Return some messages as soon as there are any, or none after ``wait_s``.
+
+        A message that is not acknowledged within ``visibility_s`` is delivered again.
+        """
+        ...
+
+    async def acknowledge(self, notice: Interruption) -> None:
+        """Delete a message, as it was last received, from its queue."""
+        ...
+
+    async def scheduled(self) -> tuple[Interruption, ...]:
+        """Return the pending scheduled changes, of any cluster. This needs no queue."""
         ...
 
 

@@ -16,6 +16,7 @@ import msgspec
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Object
 from unmoor.model.moment import Moment
+from unmoor.model.observation import Asked
 from unmoor.model.snapshot import View
 
 Key: TypeAlias = Hashable
@@ -35,6 +36,8 @@ class Where(Enum):
     """A single key, on the live view, in under 5 ms."""
     WORKER = "worker"
     """A pass over the cluster, on a frozen view, off the loop."""
+    URGENT_WORKER = "urgent worker"
+    """The same, on a second thread, so that it never waits for a long pass."""
 
 
 class Wake(msgspec.Struct, frozen=True):
@@ -56,6 +59,8 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     step: StepFunction
     wakes: tuple[Wake, ...] = ()
+    woken_by: Asked | None = None
+    """Each answer to this question wakes the key that is its subject."""
     every_s: Callable[[View], float] | None = None
     is_single: bool = False
     """It has the one key ONE and starts with it."""

@@ -23,6 +23,8 @@ from unmoor.lifecycle import (
     deprovisioning,
     disruption_conditions,
     garbage,
+    interruption,
+    interruption_polling,
     leases,
     machine,
     node_template,
@@ -44,6 +46,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES, PROVISIONER_HASH
 from unmoor.model.node import Node
 from unmoor.model.node_template import AWSNodeTemplate
+from unmoor.model.observation import Asked
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
@@ -154,6 +157,16 @@ def going_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
         return (ONE,) if old is not None and view.pods_nominated_to(old.name) else ()
     is_going = new.is_deleting
     return (ONE,) if is_going and (old is None or not old.is_deleting) else ()
+
+
+def reclaimed_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """A machine that is deleted after a spot warning: its replacement is planned at once."""
+    del view
+    return (ONE,) if _is_reclaimed(new) and not _is_reclaimed(old) else ()
+
+
+def _is_reclaimed(obj: Machine | None) -> bool:
+    return obj is not None and obj.is_deleting and obj.reclaim_at is not None
 
 
 def running_command(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
@@ -328,10 +341,17 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="provisioning",
         step=provisioning.advance,
-        wakes=(Wake("Pod", waiting_pod), Wake("Node", going_node)),
+        wakes=(
+            Wake("Pod", waiting_pod),
+            Wake("Node", going_node),
+            Wake("Machine", reclaimed_machine, at_start=False),
+        ),
         is_single=True,
-        where=Where.WORKER,
+        where=Where.URGENT_WORKER,
     ),
+    Reconciler(name="interruption", step=interruption.reconcile, woken_by=Asked.INTERRUPTION),
+    Reconciler(name="interruption-queue", step=interruption_polling.receive, is_single=True),
+    Reconciler(name="scheduled-events", step=interruption_polling.find_scheduled, is_single=True),
     Reconciler(
         name="garbage",
         step=garbage.advance,

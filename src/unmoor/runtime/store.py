@@ -51,6 +51,7 @@ class Store(View):
         """Start empty."""
         super().__init__(settings, identity)
         self._listeners: list[Listener] = []
+        self._answer_listeners: list[Callable[[Asked, str], None]] = []
         self._gone: OrderedDict[str, float] = OrderedDict()
         self._broken_at: dict[str, dict[Key, float]] = {kind: {} for kind in KINDS}
         self._news: dict[str, set[Key | str]] = {}
@@ -61,6 +62,10 @@ class Store(View):
     def subscribe(self, listener: Listener) -> None:
         """Be told of every change, in the order of subscription."""
         self._listeners.append(listener)
+
+    def subscribe_answers(self, listener: Callable[[Asked, str], None]) -> None:
+        """Call ``listener`` with the question and subject of every recorded answer."""
+        self._answer_listeners.append(listener)
 
     # The informers' side.
 
@@ -266,6 +271,12 @@ class Store(View):
         known[subject] = answer
         while len(known) > ANSWERS_KEPT:
             del known[next(iter(known))]
+        for listener in self._answer_listeners:
+            listener(asked, subject)
+
+    def forget_answer(self, asked: Asked, subject: str) -> None:
+        """Drop one answer, if it is there."""
+        self._answers[asked].pop(subject, None)
 
     def forget_answers(self) -> None:
         """Lose all answers: allowed at any moment, they are memory of the droppable kind."""

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle.effects import (
+    Acknowledge,
     AnyEffect,
     Avoid,
     Create,
@@ -147,7 +148,7 @@ def _outcome(outcome: Outcome) -> str:
     return said
 
 
-def describe(effect: AnyEffect) -> str:
+def describe(effect: AnyEffect) -> str:  # noqa: C901 - one case for each effect
     """Say an effect in a few words."""
     match effect:
         case Patch():
@@ -166,6 +167,8 @@ def describe(effect: AnyEffect) -> str:
             return f"nominate {counted(len(effect.places), 'place')} for {counted(pods, 'pod')}"
         case Avoid():
             return f"avoid {effect.subject}: {effect.times} in a row"
+        case Acknowledge():
+            return f"acknowledge {effect.notice.kind} notice {effect.notice.id}"
         case Suppose():
             return f"suppose conditions of {effect.machine}"
         case Publish():

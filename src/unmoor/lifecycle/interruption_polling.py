@@ -1,0 +1,56 @@
+"""Fetches interruption notices: from the queue, and by polling for scheduled events.
+
+Each notice enters the view as an answer and wakes ``lifecycle.interruption``.
+"""
+
+from __future__ import annotations
+
+from unmoor.lifecycle.effects import Observe, Publish
+from unmoor.lifecycle.step import Step
+from unmoor.model.kinds import CONFIG_MAPS
+from unmoor.model.moment import Moment, doubled_s
+from unmoor.model.observation import Asked
+from unmoor.model.snapshot import View
+
+BACKLOG_RECEIVES = 4
+"""Concurrent receives while messages keep coming."""
+MIN_BACKOFF_S = 1.0
+MAX_BACKOFF_S = 30.0
+
+
+def receive(view: View, key: str, failures: int | None, moment: Moment) -> Step[int]:
+    """Keep a long poll of the queue open. The memory counts consecutive failures."""
+    del key
+    queue = view.settings.aws.interruption_queue_name
+    if not queue or not view.identity.has_interruptions:
+        return Step()
+    poll = Observe(asked=Asked.MESSAGES, subject=queue)
+    answer = view.answer(Asked.MESSAGES, queue)
+    if answer is None or answer.problem is None:
+        has_backlog = answer is not None and answer.result
+        return Step(effects=(poll,) * (BACKLOG_RECEIVES if has_backlog else 1))
+    failures = failures or 0
+    retry_at = answer.again_at(doubled_s(MIN_BACKOFF_S, failures, MAX_BACKOFF_S))
+    if moment.mono >= retry_at:
+        return Step(effects=(poll,), memory=failures + 1)
+    event = Publish(
+        regarding=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
+        reason="InterruptionQueueUnavailable",
+        message=f"cannot receive from interruption queue {queue}: {answer.problem.message}",
+        is_warning=True,
+    )
+    return Step(effects=(event,), memory=failures, wake_at=retry_at)
+
+
+def find_scheduled(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
+    """Poll for scheduled events, with or without a queue."""
+    del key, memory
+    cluster = view.identity.cluster
+    if not cluster or not view.identity.has_interruptions:
+        return Step()
+    answer = view.answer(Asked.SCHEDULED_EVENTS, cluster)
+    if answer is not None:
+        due = answer.again_at(view.settings.cadence.scheduled_events_poll_s)
+        if moment.mono < due:
+            return Step(wake_at=due)
+    return Step(effects=(Observe(asked=Asked.SCHEDULED_EVENTS, subject=cluster),))
