@@ -195,4 +195,4 @@ def test_only_the_catalogue_is_imported_from_unmoor() -> None:
     files = (ROOT / "tests/plans/referee").glob("*.py")
     lines = (line.strip() for file in files for line in file.read_text().splitlines())
     ours = [one for one in lines if one.startswith(("from unmoor", "import unmoor"))]
-    assert ours == ["from unmoor.cloud.catalogue import ec2_types"]
+    assert ours == ["from unmoor.cloud.catalogue import all_ec2_types"]

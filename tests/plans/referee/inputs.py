@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.plans.referee.objects import JSON
-from unmoor.cloud.catalogue import ec2_types
+from unmoor.cloud.catalogue import all_ec2_types
 
 
 def read(file: Path) -> Any:
@@ -31,5 +31,5 @@ def catalogue() -> list[JSON]:
                 for o in one.offerings
             ],
         }
-        for one in ec2_types()
+        for one in all_ec2_types()
     ]
