@@ -141,6 +141,7 @@ def test_each_core_keeps_its_share(count: int, milli: int) -> None:
     ],
 )
 def test_memory_left_for_pods(configured: KubeletConfiguration, family: str, kept_mib: int) -> None:
+    # T431
     found = amounts(PLAIN, configured, ami_family=family)
 
     assert found.allocatable["memory"] == (SEEN_MIB - kept_mib) * MIB

@@ -28,10 +28,12 @@ OUTAGE_S = 3.0
 
 
 @asynccontextmanager
-async def stage(seed: int = 0, *, process: type[Process] = Process) -> AsyncIterator[Stage]:
+async def stage(
+    seed: int = 0, *, process: type[Process] = Process, delays: Delays = QUICK
+) -> AsyncIterator[Stage]:
     """A stage with unmoor running on it."""
     types = {one.name: one for one in ec2_types()}
-    async with World(seed, cloud=SimulatedCloud, types=types, delays=QUICK) as world:
+    async with World(seed, cloud=SimulatedCloud, types=types, delays=delays) as world:
         line = Gate(world.api)
         unmoor = process(world, Options(namespace=NAMESPACE), api=line, cloud=SimulatedCloud(line))
 

@@ -224,6 +224,17 @@ class NotFoundTrusted(RowBug):
         return step(Blind(view, settings=settings), key, memory, moment)
 
 
+class TerminationSkipped(Meddling):
+    """Terminate reports success without reaching the instance, as if not-found were success."""
+
+    def cloud(self, cloud: Cloud) -> Cloud:
+        class Skipping(CloudWrapper):
+            async def terminate(self, provider_id: str) -> None:
+                await self.get(provider_id)
+
+        return Skipping(cloud)
+
+
 class AttemptNotWrittenDown(Meddling):
     """The number of the attempt is kept in memory only."""
 

@@ -169,6 +169,11 @@ async def a_clock_jumps_while_a_pod_ends(ground: Ground) -> None:
     ground.process.clock.skew_s = 3600.0
 
 
+async def a_machine_is_deleted(ground: Ground) -> None:
+    await ground.up(machine("m1"))
+    await delete(ground, kinds.MACHINES.ref("m1"))
+
+
 BUGS: list[tuple[type[Meddling], World, str]] = [
     (misreplacing.ReplacementNotAwaited, a_node_is_replaced, "a-node-goes-for-a-reason"),
     (misreplacing.ReplacementLeft, people_think_again, "no-machine-waits-for-a-command"),
@@ -187,6 +192,7 @@ BUGS: list[tuple[type[Meddling], World, str]] = [
     ),
     (misjudging.TakenForDone, a_restart_after_the_last_look, "no-command-is-half-done"),
     (sabotage.ClockTrusted, a_clock_jumps_while_a_pod_ends, "no-machine-ended-under-a-pod"),
+    (sabotage.TerminationSkipped, a_machine_is_deleted, "no-instance-is-leaked"),
 ]
 """(the bug, where it shows, the rule that it breaks)."""
 
