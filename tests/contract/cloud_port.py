@@ -15,6 +15,7 @@ import pytest
 
 from unmoor.model import names, resources
 from unmoor.model.instance import CloudInstance, InstanceState, LaunchRequest
+from unmoor.model.node_class import NodeClass
 from unmoor.runtime.ports import Clock, Cloud, CloudError
 
 PATIENCE_S = 60.0
@@ -32,6 +33,7 @@ class Ground(Protocol):
     clock: Clock
     cluster: str
     zones: tuple[str, ...]
+    node_class: NodeClass
 
     async def sell_out(self, instance_type: str, zone: str, capacity_type: str) -> None:
         """Let there be no such offering; ``*`` stands for any."""
@@ -76,6 +78,7 @@ def request(
         requests=requests,
         labels={"team": "shop"},
         tags={"paid-by": "shop"},
+        node_class=ground.node_class,
     )
 
 

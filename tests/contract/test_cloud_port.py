@@ -1,7 +1,7 @@
 """Each cloud does what the port promises: the cases of ``cloud_port`` on every provider.
 
 The simulated cloud plays them in virtual time on the embedded server and, as an end-to-end test, in
-real time on a real control plane. A further provider adds a factory and a test here.
+real time on a real control plane. ``tests/aws/test_contract.py`` runs them on the AWS provider.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from unmoor.model.base import JSON
 from unmoor.model.cluster import SIMULATED_SHELF, UNAVAILABLE
 from unmoor.model.crds import all_crds
 from unmoor.model.kinds import INSTANCES
+from unmoor.model.node_class import NodeClass
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud
 from unmoor.sim import virtual
@@ -40,6 +41,7 @@ class SimulatedGround:
     """The simulated cloud over any API, with its machines playing."""
 
     zones = tuple(sorted({one.zone for kind in ec2_types() for one in kind.offerings}))
+    node_class = NodeClass()
 
     def __init__(self, api: Api, clock: Clock, cluster: str) -> None:
         self.cloud: Cloud = SimulatedCloud(api)

@@ -15,7 +15,7 @@ from aiobotocore.credentials import (
     AioDeferredRefreshableCredentials,
 )
 from aiobotocore.session import AioSession
-from botocore import exceptions, xform_name
+from botocore import exceptions, loaders, xform_name
 
 from unmoor import __version__
 from unmoor.cloud.aws import errors
@@ -34,6 +34,8 @@ MUTATE_RATE = (5, 50)
 """Calls per second and burst, for each EC2 action: EC2's smallest default buckets. They are shared
 with everything else in the account, so throttling can still occur."""
 
+_MODEL_LOADER = loaders.create_loader()
+"""Shared by all sessions: the EC2 service model is large and slow to parse."""
 _CREDENTIAL_ERRORS = (
     exceptions.NoCredentialsError,
     exceptions.PartialCredentialsError,
@@ -55,7 +57,7 @@ class AwsClient:
         """Resolve the region; nothing is sent yet. ``settings`` returns the current settings."""
         self._settings = settings
         self._clock = clock
-        self._base = AioSession()
+        self._base = _new_session()
         try:
             # botocore ignores AWS_REGION, which is the variable that EKS sets.
             self.region: str = (
@@ -145,10 +147,16 @@ class AwsClient:
             # The default refreshes 15 minutes early: at every call, for a 15-minute session.
             credentials._advisory_refresh_timeout = key[1] / 3  # noqa: SLF001 - no public setter
             credentials._mandatory_refresh_timeout = key[1] / 15  # noqa: SLF001
-            session = AioSession()
+            session = _new_session()
             session._credentials = credentials  # noqa: SLF001
             self._sessions[key] = session
         return self._sessions[key]
+
+
+def _new_session() -> AioSession:
+    session = AioSession()
+    session.register_component("data_loader", _MODEL_LOADER)
+    return session
 
 
 def _config() -> AioConfig:
