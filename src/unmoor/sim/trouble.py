@@ -13,7 +13,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from random import Random
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -137,7 +137,7 @@ class Trouble:
         self._ways.append(faulty)
         return faulty
 
-    def _rates(self, group: str) -> dict[str, Ratio]:
+    def _rates(self, group: str) -> dict[str, Any]:
         names = [name for name in self._names if name.startswith(f"{group}-")]
         return {CHANCES[name].field: CHANCES[name].ratio for name in names}
 
