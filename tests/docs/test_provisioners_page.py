@@ -173,7 +173,8 @@ def test_what_is_on_order_counts_as_the_largest_it_may_become() -> None:
 
 
 def test_what_is_on_sale_is_what_the_page_says() -> None:
-    assert f"On sale are {len(ec2_types())}\nEC2 types in three zones of us-east-1." in TEXT
+    assert f"It offers {len(ec2_types())} of the\n[catalogue]" in TEXT
+    assert "EC2 types in three zones of us-east-1." in TEXT
     shares = {
         round(100 * price[names.SPOT] / price[names.ON_DEMAND])
         for one in ec2_types()
