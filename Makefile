@@ -19,7 +19,8 @@ WIDE ?= 1-500
 SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
-SOAK ?= install system-packages controlplane soak-e2e soak-slow swarm-wide thorough tutorial
+# A stage with a + runs in the background, on the CPU time that the later ones leave unused.
+SOAK ?= install system-packages controlplane +swarm-wide soak-e2e tutorial soak-slow thorough
 
 # With bytecode files, or each worker compiles all tests again and each subprocess the package.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest

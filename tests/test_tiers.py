@@ -15,7 +15,8 @@ CI_SCRIPT = (TESTS.parent / ".ci/run").read_text()
 
 def stages_run_by(targets):
     recipes = dict(re.findall(r"^([\w-]+):.*\n((?:\t.*\n)*)", MAKEFILE, re.MULTILINE))
-    selected = re.findall(r" -m (\w+)", "".join(recipes[target] for target in targets.split()))
+    names = re.findall(r"[\w-]+", targets)
+    selected = re.findall(r" -m (\w+)", "".join(recipes[target] for target in names))
     return [marker for marker in selected if marker in tiers.STAGES]
 
 
