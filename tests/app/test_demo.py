@@ -94,7 +94,7 @@ def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
         "is Succeeded",
         "the machines cost 0.4887 USD/h now",
         "A newer image",
-        "a newer image is published: ami-al2-2; unmoor looks for one every 5 minutes",
+        "a newer image is published: ami-al2-2; unmoor looks for one every 60 seconds",
         *5 * ("has drifted, AMIDrift: image ami-al2 -> ami-al2-2",),
         *5 * ("AMIDrift: image ami-al2 -> ami-al2-2", "is Launching", "is ready", "is Succeeded"),
         "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",

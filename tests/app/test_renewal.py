@@ -47,7 +47,7 @@ def test_the_account_lists_what_comes_and_a_person_is_told_when_it_is_seen() -> 
     assert ref == SIMULATED_SHELF
     assert body["metadata"] == {"name": ref.name, "namespace": ref.namespace}
     assert body["data"] == {"images": "ami-a family=AL2\nami-b family=Bottlerocket"}
-    said = "a newer image is published: ami-a, ami-b; unmoor looks for one every 5 minutes"
+    said = "a newer image is published: ami-a, ami-b; unmoor looks for one every 60 seconds"
     assert renewal.published(images) == said
 
 

@@ -396,4 +396,5 @@ class World:
             self.put(one)
 
     def _answer(self, asked: Asked, subject: str, result: Any, problem: Problem | None) -> None:
-        self.view._answers[asked][subject] = Answer(self.moment, result, problem)
+        earlier = self.view.answer(asked, subject) if asked is Asked.SELECTION else None
+        self.view._answers[asked][subject] = Answer(self.moment, result, problem).replacing(earlier)

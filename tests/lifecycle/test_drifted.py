@@ -120,7 +120,9 @@ def test_a_new_image_is_seen_without_any_change_of_an_object() -> None:
     world = world_of()
     assert drift(world) is None
     world.selection = image("ami-3")
-    world.wait(300)
+    world.wait(60)
+    assert drift(world) is None
+    world.wait(60)
 
     assert said(world)[0] == "AMIDrift"
 
@@ -231,15 +233,19 @@ def test_with_a_launch_template_image_and_groups_are_nobodys_business() -> None:
     assert "image" not in said(world)[1]
 
 
-def test_the_instance_is_asked_for_once_in_five_minutes() -> None:
+@pytest.mark.parametrize("start_s", [0, 7, 119])
+def test_the_instance_is_polled_at_multiples_of_two_minutes(start_s: int) -> None:
+    """All machines poll at the same moment, so that the provider can batch the calls."""
     world = world_of()
+    world.wait(start_s)
     drift(world)
-    world.run(CONDITIONS, for_s=299)
+    world.run(CONDITIONS, for_s=119 - world.moment.mono % 120)
     asked = [one for one in world.done(Observe) if one.asked == "instance"]
 
     assert len(asked) == 1
     world.run(CONDITIONS, for_s=2)
     assert len([one for one in world.done(Observe) if one.asked == "instance"]) == 2
+    assert world.settle(CONDITIONS) % 120 == 0
 
 
 # Static fields.

@@ -11,7 +11,7 @@ from tests.lifecycle.driver import World
 from tests.lifecycle.pending import provisioner
 from tests.lifecycle.rows import NODE_TEMPLATE
 from tests.model.test_drift_fields import template as described
-from unmoor.lifecycle.effects import Observe
+from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.model import names
 from unmoor.model.kinds import NODE_TEMPLATES
 from unmoor.model.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
@@ -58,14 +58,14 @@ def test_it_lists_what_it_selects_and_bears_its_hash() -> None:
     assert world.events() == []
 
 
-def test_the_account_is_looked_at_again_every_five_minutes() -> None:
+def test_selectors_are_resolved_again_every_minute() -> None:
     world = world_of(template(), USER)
     wake_at = world.settle(NODE_TEMPLATE)
 
-    assert wake_at == world.moment.mono + 300
+    assert wake_at == world.moment.mono + 60
     newer = msgspec.structs.replace(FOUND, images=(AMI(id="ami-3"),))
     world.selection = newer
-    world.wait(299)
+    world.wait(59)
     world.settle(NODE_TEMPLATE)
     assert there(world).status.amis == FOUND.images
     world.wait(1)
@@ -103,7 +103,7 @@ def test_a_cloud_that_does_not_answer_changes_nothing() -> None:
     wake_at = world.settle(NODE_TEMPLATE)
 
     assert there(world).status.amis == FOUND.images
-    assert "cannot be told" in world.events("NothingSelected")[-1].message
+    assert "cannot resolve its selectors" in world.events("NothingSelected")[-1].message
     assert wake_at == world.moment.mono + 10
 
 
@@ -121,3 +121,49 @@ def test_one_of_nobody_or_of_others_is_left_alone() -> None:
         world = world_of(template(), *others)
         world.settle(NODE_TEMPLATE)
         assert world.effects == []
+
+
+def status_patches(world: World) -> int:
+    return sum(patch.subresource == "status" for patch in world.done(Patch))
+
+
+def refresh(world: World, *subnets: Subnet) -> None:
+    world.selection = msgspec.structs.replace(FOUND, subnets=subnets)
+    world.wait(60)
+    world.settle(NODE_TEMPLATE)
+
+
+def test_the_status_is_not_rewritten_when_only_the_order_of_subnets_changes() -> None:
+    first, second = Subnet(id="subnet-b", zone="z1"), Subnet(id="subnet-a", zone="z1")
+    world = world_of(template(), USER)
+    refresh(world, first, second)
+    refresh(world, second, first)
+
+    assert there(world).status.subnets == (first, second)
+    assert status_patches(world) == 1
+
+
+def test_a_zone_id_that_an_older_crd_prunes_is_written_once() -> None:
+    (pruned,) = FOUND.subnets
+    subnet = msgspec.structs.replace(pruned, zone_id="use1-az1")
+    world = world_of(template(), USER)
+    refresh(world, pruned)
+    old_status = there(world).status
+    refresh(world, subnet)
+    assert there(world).status.subnets == (subnet,)
+
+    world.change(there(world), status=old_status)
+    refresh(world, subnet)
+    refresh(world, subnet)
+    assert status_patches(world) == 2
+
+
+def test_the_event_of_an_empty_selector_has_object_field_value_and_remedy() -> None:
+    world = world_of(template(subnetSelector={"team": "shpo"}), USER)
+    refresh(world)
+
+    [message] = {event.message for event in world.events("NothingSelected")}
+    assert message.startswith(
+        'awsnodetemplate/default: spec.subnetSelector finds nothing for {"team":"shpo"}; '
+        "tag the subnets, or correct the selector"
+    )

@@ -70,7 +70,9 @@ def test_when_it_finds_something_again_that_is_what_counts() -> None:
     world = world_of(selection=without("images"))
     assert drift(world) is None
     world.selection = image("ami-3")
-    world.wait(300)
+    world.wait(60)
+    assert drift(world) is None
+    world.wait(60)
 
     assert said(world) == ("AMIDrift", "image ami-2 -> ami-3")
 

@@ -232,7 +232,6 @@ SPEC_10_4 = {
     "nomination_least_s": 10,
     "pending_pod_retry_s": 10,
     "resync_s": 60,
-    "drift_poll_s": 300,
     "nominated_poll_s": 30,
     "machine_gc_s": 120,
     "machine_gc_grace_s": 10,
@@ -246,7 +245,6 @@ SPEC_10_4 = {
     "eviction_backoff_s": 0.1,
     "eviction_backoff_most_s": 10,
     "consistency_scan_s": 600,
-    "node_template_refresh_s": 300,
     "discovery_memory_s": 60,
     "instance_types_memory_s": 300,
     "stock_out_memory_s": 180,
@@ -262,6 +260,8 @@ SPEC_10_4 = {
 }
 OURS = {
     "scheduled_events_poll_s": 60,
+    "drift_poll_s": 120,
+    "node_template_refresh_s": 60,
     "power_poll_s": 10,
     "power_proof_s": 15,
     "reboot_limit_s": 900,

@@ -52,9 +52,9 @@ def wanted(objects: manifests.Objects) -> dict[str, str]:
 
 def published(images: dict[str, str]) -> str:
     """Say it, and why nothing happens at first."""
-    minutes = Settings().cadence.node_template_refresh_s / 60
+    interval_s = Settings().cadence.node_template_refresh_s
     newer = ", ".join(sorted(images.values()))
-    return f"a newer image is published: {newer}; unmoor looks for one every {minutes:g} minutes"
+    return f"a newer image is published: {newer}; unmoor looks for one every {interval_s:g} seconds"
 
 
 def shelf(images: dict[str, str]) -> tuple[Ref, JSON]:

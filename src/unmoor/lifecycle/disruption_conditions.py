@@ -32,7 +32,7 @@ from unmoor.model.machine import (
     Machine,
 )
 from unmoor.model.moment import Moment, earliest, later, rfc3339
-from unmoor.model.observation import Asked
+from unmoor.model.observation import Answer, Asked
 from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import hash_of
@@ -43,6 +43,7 @@ MARKS = {MACHINE_EXPIRED: names.MARK_EXPIRED, MACHINE_DRIFTED: names.MARK_DRIFTE
 """What the node's annotation says of each, in the order of the methods."""
 STUCK_SLACK_S = 0.1
 """A pod is stuck from just after its limit on, not at it."""
+ROUNDING_SLACK_S = 1e-6
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -83,17 +84,26 @@ def drift(view: View, machine: Machine, provisioner: Provisioner, moment: Moment
     found = drifted.find(view, machine, provisioner)
     asks: tuple[Observe, ...] = ()
     answer = view.instance(machine.provider_id)
-    is_due = answer is None or moment.mono >= answer.again_at(cadence.drift_poll_s)
-    if is_due and drifted.is_instance_asked_for(view, machine, provisioner):
-        asks = (Observe(asked=Asked.INSTANCE, subject=machine.provider_id),)
-    if drifted.is_selection_awaited(view, provisioner):
-        wake_at = moment.after(cadence.pending_pod_retry_s)
+    if drifted.is_instance_asked_for(view, machine, provisioner):
+        due_at = moment.mono if answer is None else _next_poll_at(answer, cadence.drift_poll_s)
+        if moment.mono >= due_at:
+            asks = (Observe(asked=Asked.INSTANCE, subject=machine.provider_id),)
+        else:
+            wake_at = due_at
+    if found.awaits_confirmation or drifted.is_selection_awaited(view, provisioner):
+        wake_at = min(wake_at, moment.after(cadence.pending_pod_retry_s))
     if not found.differences:
         held = machine.condition(MACHINE_DRIFTED)
         is_open = held is not None and found.leaves_open(held.reason)
         return Part(MACHINE_DRIFTED, held if is_open else None, wake_at, asks)
     condition = conditions.true(MACHINE_DRIFTED, found.differences[0].reason, found.message)
     return Part(MACHINE_DRIFTED, condition, wake_at, asks)
+
+
+def _next_poll_at(answer: Answer[Any], interval_s: float) -> float:
+    """Poll at multiples of the interval, so that a provider can batch the calls of all machines."""
+    next_multiple = ((answer.at.mono + ROUNDING_SLACK_S) // interval_s + 1) * interval_s
+    return max(next_multiple, answer.again_at(0))
 
 
 def emptiness(view: View, machine: Machine, provisioner: Provisioner, moment: Moment) -> Part:

@@ -135,7 +135,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     ] = 10 * MINUTE
     drift_poll_s: Annotated[
         float, Meta(description="between two looks at whether a machine has drifted")
-    ] = 5 * MINUTE
+    ] = 2 * MINUTE
     nominated_poll_s: Annotated[
         float, Meta(description="until a node that pods are coming to is looked at for emptiness")
     ] = 30.0
@@ -256,7 +256,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     # The cloud
     node_template_refresh_s: Annotated[
         float, Meta(description="between two resolutions of a node template's selectors")
-    ] = 5 * MINUTE
+    ] = 1 * MINUTE
     discovery_memory_s: Annotated[
         float, Meta(description="how long the cloud's answer to a selector is remembered")
     ] = 1 * MINUTE

@@ -119,6 +119,15 @@ class Answer(msgspec.Struct, Generic[T], frozen=True):
     result: T | None = None
     problem: Problem | None = None
     began_at: float | None = None
+    previous: T | None = None
+    """For a SELECTION: the last result before this answer, if there was one."""
+
+    def replacing(self, earlier: Answer[T] | None) -> Answer[T]:
+        """Return this answer with the last result before it as ``previous``."""
+        if earlier is None:
+            return self
+        previous = earlier.previous if earlier.result is None else earlier.result
+        return msgspec.structs.replace(self, previous=previous)
 
     @property
     def asked_at(self) -> float:

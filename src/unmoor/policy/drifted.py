@@ -6,31 +6,36 @@ said; the first gives the reason. What nobody can tell (the cloud does not answe
 nothing, there is no such node template) is no difference: without one it is left open, and so is
 the machine's condition, if that is what it says.
 
+A cloud's lists are eventually consistent, so one answer is not enough: a difference from what the
+selectors match counts when two results in a row show it, and the later is newer than the launch.
+After a restart or an edit, the template's status stands in for the earlier result.
+
 Must not: write or ask anything.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
 from unmoor.model import names
 from unmoor.model.drift_fields import Reason
 from unmoor.model.instance import CloudInstance
-from unmoor.model.machine import Machine
+from unmoor.model.machine import MACHINE_LAUNCHED, Machine
 from unmoor.model.node import Node
-from unmoor.model.node_template import AMI, AWSNodeTemplate, validate
+from unmoor.model.node_template import AWSNodeTemplate, validate
 from unmoor.model.observation import Asked
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.requirement import Requirements
-from unmoor.model.selection import Selection, wish_of
+from unmoor.model.selection import Selection, Wish, wish_of
 from unmoor.model.snapshot import View
 from unmoor.policy import made_from
 
 OF_CLOUD = (Reason.IMAGE, Reason.SECURITY_GROUPS, Reason.SUBNET)
 OF_TEMPLATE = (*OF_CLOUD, Reason.NODE_TEMPLATE)
 """What a node template has a say in, and of that what only the cloud knows."""
+UNCONFIRMED = "the next refresh of the node template must confirm the difference"
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -50,6 +55,11 @@ class Finding(msgspec.Struct, frozen=True):
     def message(self) -> str:
         """The differences in words."""
         return "; ".join(one.what for one in self.differences)
+
+    @property
+    def awaits_confirmation(self) -> bool:
+        """True when a difference was seen that does not count yet."""
+        return UNCONFIRMED in self.unknown.values()
 
     def leaves_open(self, reason: str) -> bool:
         """True when nobody can tell whether what was said for this reason still holds."""
@@ -129,44 +139,81 @@ def _dynamic(
     said = view.answer(Asked.SELECTION, wish.subject)
     answer = view.instance(machine.provider_id)
     instance = None if answer is None else answer.result
-    selection: Selection | None = None if said is None else said.result
     if instance is None:
         return [], dict.fromkeys(OF_CLOUD, "the cloud has not said how its instance is")
-    if selection is None:
+    if said is None or said.result is None:
         words = f"the cloud has not said what node template {template.name} selects"
         return [], dict.fromkeys(OF_CLOUD, words)
-    looks = {Reason.SUBNET: _subnet(instance, selection)}
-    if not wish.is_launch_template:
-        looks = {
-            Reason.IMAGE: _image(machine, instance, selection),
-            Reason.SECURITY_GROUPS: _groups(instance, selection),
-            **looks,
-        }
-    differences = [one for one in looks.values() if isinstance(one, Difference)]
-    return differences, {of: one for of, one in looks.items() if isinstance(one, str)}
+    results = _compare(machine, instance, wish, said.result)
+    differing = [reason for reason, result in results.items() if isinstance(result, Difference)]
+    if differing:
+        before = _compare(
+            machine, instance, wish, said.previous or _from_status(template, said.result)
+        )
+        launched = machine.condition(MACHINE_LAUNCHED)
+        launched_at = None if launched is None else launched.last_transition_time
+        predates_launch = launched_at is not None and said.at.wall < launched_at
+        for reason in differing:
+            if predates_launch or not isinstance(before[reason], Difference):
+                results[reason] = UNCONFIRMED
+    differences = [result for result in results.values() if isinstance(result, Difference)]
+    return differences, {reason: why for reason, why in results.items() if isinstance(why, str)}
+
+
+def _from_status(template: AWSNodeTemplate, default: Selection) -> Selection:
+    status = template.status
+    if status.subnets is None:
+        return default
+    return Selection(
+        subnets=status.subnets,
+        security_groups=status.security_groups or (),
+        images=status.amis or (),
+    )
+
+
+def _compare(
+    machine: Machine, instance: CloudInstance, wish: Wish, selection: Selection
+) -> dict[Reason, Difference | str | None]:
+    """Return, by reason, the difference, or why it is unknown, or None for a match."""
+    if wish.is_launch_template:
+        return {Reason.SUBNET: _subnet(instance, selection)}
+    return {
+        Reason.IMAGE: _image(machine, instance, selection),
+        Reason.SECURITY_GROUPS: _groups(instance, selection),
+        Reason.SUBNET: _subnet(instance, selection),
+    }
 
 
 def _image(machine: Machine, instance: CloudInstance, found: Selection) -> Difference | str | None:
-    """The newest of each kind that suits the machine will do."""
-    suiting = _newest(one for one in found.images if _suits(one, machine))
-    if not suiting:
+    """Compare with the image that a launch would use: the first whose requirements are met.
+
+    A launch sees the labels of the instance type, which are not exactly those of the Machine. Where
+    that could change the choice, the instance keeps its image: a replacement would get it again.
+    """
+    labels = machine.metadata.labels | instance.labels
+    newest: dict[str, tuple[str, Requirements]] = {}
+    for image in found.images:
+        requirements = Requirements.from_api(image.requirements)
+        newest.setdefault(str(requirements), (image.id, requirements))
+    for image_id, requirements in newest.values():
+        unmet = [term.key for term in requirements if not term.allows(labels.get(term.key))]
+        if image_id == instance.image and unmet and not labels.keys() & unmet:
+            return f"the machine lacks the label {unmet[0]}, which its image requires"
+    ids = []
+    for image_id, requirements in newest.values():
+        if requirements.allows(labels):
+            ids.append(image_id)
+            if all(_is_type_label(term.key) for term in requirements):
+                break
+    if not ids:
         return "no image that suits it is found"
-    ids = [one.id for one in suiting]
     if not instance.image or instance.image in ids:
         return None
     return Difference(Reason.IMAGE, f"image {instance.image} -> {' or '.join(ids)}")
 
 
-def _suits(image: AMI, machine: Machine) -> bool:
-    return Requirements.from_api(image.requirements).allows(machine.metadata.labels)
-
-
-def _newest(images: Iterable[AMI]) -> list[AMI]:
-    """The first for each set of requirements."""
-    first: dict[str, AMI] = {}
-    for one in images:
-        first.setdefault(str(Requirements.from_api(one.requirements)), one)
-    return list(first.values())
+def _is_type_label(key: str) -> bool:
+    return key in {names.ARCH, names.INSTANCE_TYPE} or key.startswith(names.INSTANCE_LABEL_PREFIX)
 
 
 def _groups(instance: CloudInstance, found: Selection) -> Difference | str | None:

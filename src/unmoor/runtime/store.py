@@ -267,8 +267,8 @@ class Store(View):
     def record(self, asked: Asked, subject: str, answer: Answer[Any]) -> None:
         """Keep the latest answer to a question."""
         known = self._answers[asked]
-        known.pop(subject, None)
-        known[subject] = answer
+        earlier = known.pop(subject, None)
+        known[subject] = answer.replacing(earlier) if asked is Asked.SELECTION else answer
         while len(known) > ANSWERS_KEPT:
             del known[next(iter(known))]
         for listener in self._answer_listeners:
