@@ -76,6 +76,7 @@ def test_the_hash_of_a_template_holds_exactly_its_static_fields() -> None:
     assert sorted(template_fields(template())) == sorted(names_of(NODE_TEMPLATE, Way.STATIC))
 
 
+# T427
 @pytest.mark.parametrize("field", sorted(OTHER))
 def test_a_template_changes_with_its_static_fields_only(field: str) -> None:
     changed = template_hash_of(template(**{field: OTHER[field]})) != template_hash_of(template())

@@ -120,6 +120,7 @@ BAD = [
 ]
 
 
+# T425
 @pytest.mark.parametrize(("key", "value"), BAD)
 def test_t374_t425_a_bad_value_leaves_the_last_good_one_and_is_reported(
     key: str, value: str
