@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.aws import fake
+from tests.aws import fake, policy
 from unmoor.model.aws_settings import AWSSettings
 
 
@@ -21,7 +21,9 @@ def aws(aws_server, monkeypatch):
     for name, value in aws_server.env.items():
         monkeypatch.setenv(name, value)
     aws_server.reset()
-    return aws_server
+    yield aws_server
+    denials = sorted(set(filter(None, map(policy.find_denial, aws_server.calls))))
+    assert not denials, "the policy of `unmoor infra aws` (cloud/aws/infra_policy.py) denies calls"
 
 
 @pytest.fixture

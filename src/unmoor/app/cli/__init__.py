@@ -34,6 +34,7 @@ COMMANDS = {
     "demo": "Watch nodes being taken out of service, in about a minute.",
     "swarm": "Rehearse random clusters and faults in virtual time.",
     "crds": "Print the custom resource definitions that unmoor needs.",
+    "infra": "Print the cloud resources that the controller needs.",
     "version": "Print the version.",
 }
 """Every command and what it is for. It is ``unmoor.app.cli.<name>.<name>``."""

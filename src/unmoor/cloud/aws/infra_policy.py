@@ -1,0 +1,165 @@
+"""The controller's IAM permissions, as CloudFormation values for the template in ``infra``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from unmoor.cloud.aws import tags
+from unmoor.model import names
+from unmoor.model.base import JSON
+
+_CLUSTER = {"Ref": "ClusterName"}
+_LAUNCH = ("ec2:CreateFleet", "ec2:RunInstances")
+"""EC2 authorizes each instance of a fleet as a RunInstances call."""
+_DESCRIBE = (
+    "ec2:DescribeImages",
+    "ec2:DescribeInstanceStatus",
+    "ec2:DescribeInstanceTypeOfferings",
+    "ec2:DescribeInstanceTypes",
+    "ec2:DescribeInstances",
+    "ec2:DescribeLaunchTemplates",
+    "ec2:DescribeSecurityGroups",
+    "ec2:DescribeSpotPriceHistory",
+    "ec2:DescribeSubnets",
+)
+_IMAGE_PARAMETERS = ("eks/optimized-ami", "bottlerocket", "ami-windows-latest")
+_TAGGED_AT_LAUNCH = ("fleet", "instance", "volume")
+_TAGGED_BY_LAUNCH_TEMPLATE = ("network-interface", "spot-instances-request")
+"""A launch template that the user manages does not give these the ownership tags."""
+_USED_AT_LAUNCH = (
+    *("image", "snapshot", "subnet", "security-group", "launch-template"),
+    *("key-pair", "placement-group", "capacity-reservation"),
+)
+_WITHOUT_ACCOUNT = ("image", "snapshot")
+CLUSTER_ARN = {
+    "Fn::Sub": "arn:${AWS::Partition}:eks:${AWS::Region}:${AWS::AccountId}:cluster/${ClusterName}"
+}
+
+
+def make_document(*statements: JSON) -> JSON:
+    """Return a policy document."""
+    return {"Version": "2012-10-17", "Statement": list(statements)}
+
+
+def make_text_document(*statements: JSON) -> JSON:
+    """Return a document with parameters in its keys: CloudFormation substitutes only in text."""
+    return {"Fn::Sub": json.dumps(make_document(*statements))}
+
+
+def only_if(condition: str, value: object) -> JSON:
+    """Return a value that CloudFormation leaves out unless the condition holds."""
+    return {"Fn::If": [condition, value, {"Ref": "AWS::NoValue"}]}
+
+
+def build_controller_policy() -> JSON:
+    """Allow what ``unmoor run --cloud aws`` calls, and changes only to what it created."""
+    queue_actions = ["sqs:DeleteMessage", "sqs:GetQueueUrl", "sqs:ReceiveMessage"]
+    # Pod Identity's session tags are transitive, so the next role needs TagSession too.
+    assume_actions = ["sts:AssumeRole", "sts:TagSession"]
+    return make_document(
+        *_read_statements(),
+        *_launch_statements(),
+        *_owner_statements(),
+        _allow("ReadInterruptions", queue_actions, {"Fn::GetAtt": ["InterruptionQueue", "Arn"]}),
+        only_if("AssumesRole", _allow("AssumeRole", assume_actions, {"Ref": "AssumeRoleArn"})),
+    )
+
+
+def build_adoption_policy() -> JSON:
+    """Allow terminating instances that Karpenter v0.30 launched for the cluster.
+
+    Instances of managed node groups have the cluster tag too, but no provisioner tag.
+    """
+    return make_text_document(
+        _allow(
+            "TerminateAdoptedInstances",
+            ["ec2:TerminateInstances"],
+            _ec2_arn("instance"),
+            StringEquals={"aws:ResourceTag/kubernetes.io/cluster/${ClusterName}": "owned"},
+            StringLike={f"aws:ResourceTag/{names.PROVISIONER_NAME}": "*"},
+        )
+    )
+
+
+def _read_statements() -> list[JSON]:
+    parameters = [
+        {"Fn::Sub": f"arn:${{AWS::Partition}}:ssm:${{AWS::Region}}::parameter/aws/service/{path}/*"}
+        for path in _IMAGE_PARAMETERS
+    ]
+    in_region = {"aws:RequestedRegion": {"Ref": "AWS::Region"}}
+    return [
+        _allow("DescribeEC2", _DESCRIBE, "*", StringEquals=in_region),
+        # The Price List API is served from other regions.
+        _allow("ReadPrices", ["pricing:GetProducts"], "*"),
+        _allow("ReadImageParameters", ["ssm:GetParameter"], parameters),
+        _allow("DescribeCluster", ["eks:DescribeCluster"], CLUSTER_ARN),
+    ]
+
+
+def _launch_statements() -> list[JSON]:
+    """Any launch template may be used, but every instance must get the ownership tag."""
+    is_tagged = {f"aws:RequestTag/{tags.MANAGED_BY}": _CLUSTER}
+    to_ec2 = {"iam:PassedToService": ["ec2.amazonaws.com", "ec2.amazonaws.com.cn"]}
+    node_roles = [
+        {"Fn::GetAtt": ["NodeRole", "Arn"]},
+        only_if("HasWindowsNodes", {"Fn::GetAtt": ["WindowsNodeRole", "Arn"]}),
+    ]
+    extra_roles = {"Fn::Split": [",", {"Ref": "ExtraNodeRoleArns"}]}
+    return [
+        _allow(
+            "CreateLaunchTemplates",
+            ["ec2:CreateLaunchTemplate"],
+            _ec2_arns("launch-template"),
+            StringEquals=is_tagged,
+        ),
+        _allow("LaunchTagged", _LAUNCH, _ec2_arns(*_TAGGED_AT_LAUNCH), StringEquals=is_tagged),
+        _allow("LaunchWith", _LAUNCH, _ec2_arns(*_USED_AT_LAUNCH, *_TAGGED_BY_LAUNCH_TEMPLATE)),
+        _allow(
+            "TagOnCreate",
+            ["ec2:CreateTags"],
+            _ec2_arns("launch-template", *_TAGGED_AT_LAUNCH, *_TAGGED_BY_LAUNCH_TEMPLATE),
+            StringEquals={
+                "ec2:CreateAction": ["CreateFleet", "CreateLaunchTemplate", "RunInstances"]
+            },
+        ),
+        _allow("PassNodeRole", ["iam:PassRole"], node_roles, StringEquals=to_ec2),
+        only_if(
+            "HasExtraNodeRoles",
+            _allow("PassExtraNodeRoles", ["iam:PassRole"], extra_roles, StringEquals=to_ec2),
+        ),
+    ]
+
+
+def _owner_statements() -> list[JSON]:
+    is_owned = {f"aws:ResourceTag/{tags.MANAGED_BY}": _CLUSTER}
+    return [
+        _allow(
+            "NameOwnedInstances",
+            ["ec2:CreateTags"],
+            _ec2_arns("instance"),
+            StringEquals=is_owned,
+            **{"ForAllValues:StringEquals": {"aws:TagKeys": ["Name"]}},
+        ),
+        _allow(
+            "RemoveOwned",
+            ["ec2:DeleteLaunchTemplate", "ec2:TerminateInstances"],
+            _ec2_arns("instance", "launch-template"),
+            StringEquals=is_owned,
+        ),
+    ]
+
+
+def _allow(sid: str, actions: Sequence[str], resource: object, **conditions: object) -> JSON:
+    statement = {"Sid": sid, "Effect": "Allow", "Action": list(actions), "Resource": resource}
+    return statement | ({"Condition": conditions} if conditions else {})
+
+
+def _ec2_arns(*kinds: str) -> list[JSON]:
+    return [{"Fn::Sub": _ec2_arn(kind)} for kind in kinds]
+
+
+def _ec2_arn(kind: str) -> str:
+    """Any account: the subnets of a shared VPC belong to another one."""
+    account = "" if kind in _WITHOUT_ACCOUNT else "*"
+    return f"arn:${{AWS::Partition}}:ec2:${{AWS::Region}}:{account}:{kind}/*"
