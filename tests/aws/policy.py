@@ -17,7 +17,9 @@ PSEUDO_PARAMETERS = {
     "AWS::URLSuffix": "amazonaws.com",
     "AWS::NoValue": None,
 }
-IMPLIED_ACTIONS = frozenset({"ec2:RunInstances", "iam:PassRole", "sts:TagSession"})
+IMPLIED_ACTIONS = frozenset(
+    {"ec2:CreateTags", "ec2:RunInstances", "iam:PassRole", "sts:TagSession"}
+)
 """AWS checks these during other calls."""
 AUTHORIZED_AS = {"sqs:DeleteMessageBatch": "sqs:DeleteMessage"}
 CREATED_BY = {
@@ -29,7 +31,6 @@ OPERATORS = {
     "StringLike": lambda value, wanted: (
         value is not None and any(fnmatchcase(value, pattern) for pattern in wanted)
     ),
-    "ForAllValues:StringEquals": lambda values, wanted: set(values or ()) <= set(wanted),
 }
 
 
@@ -142,7 +143,7 @@ def find_denial(call):
     stack = _stack_with_role(cluster)
     if action not in stack.actions:
         return f"{action} is not in the policy"
-    for needed, resource, context in _requests(action, call.params, created, cluster):
+    for needed, resource, context in _requests(action, call.params, created):
         if not stack.allows(needed, resource, context):
             return f"{action}: {needed} is not allowed on {resource} with {context}"
     return ""
@@ -153,7 +154,7 @@ def _stack_with_role(cluster):
     return Stack(cluster, AssumeRoleArn=f"arn:aws:iam::{ACCOUNT}:role/any")
 
 
-def _requests(action, params, created, cluster):
+def _requests(action, params, created):
     for kind in CREATED_BY.get(action, ()):
         context = tag_context("RequestTag", created.get(kind, {}))
         yield action, ec2_arn(kind), context
@@ -162,11 +163,6 @@ def _requests(action, params, created, cluster):
     for kind in created:
         yield "ec2:CreateTags", ec2_arn(kind), {"ec2:CreateAction": action.removeprefix("ec2:")}
     if action == "ec2:CreateTags":
-        keys = {"aws:TagKeys": list(tags.from_api(params["Tags"]))}
-        yield (
-            action,
-            ec2_arn("instance"),
-            tag_context("ResourceTag", tags.ownership(cluster)) | keys,
-        )
+        yield action, ec2_arn("instance"), {}
     if action == "ssm:GetParameter":
         yield action, f"arn:aws:ssm:{REGION}::parameter{params['Name']}", {}

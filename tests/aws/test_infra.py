@@ -11,7 +11,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from tests.aws import policy
+from tests.aws import events, policy
 from tests.aws.fake import Call
 from tests.aws.policy import Stack, ec2_arn, tag_context
 from unmoor.app.cli import main
@@ -127,6 +127,22 @@ def test_only_the_rules_of_the_stack_may_send_to_the_queue():
     assert deny["Effect"] == "Deny"
 
 
+@pytest.mark.parametrize(
+    "body",
+    [
+        events.spot_warning("i-1"),
+        events.rebalance("i-1"),
+        events.state_change("i-1", "stopping"),
+        events.health_event("i-1"),
+    ],
+    ids=["spot", "rebalance", "state", "health"],
+)
+def test_each_kind_of_interruption_has_a_rule(body):
+    event = json.loads(body)
+    pattern = {key: [event[key]] for key in ("source", "detail-type")}
+    assert pattern in [rule.get("EventPattern") for rule in Stack("shop").resources.values()]
+
+
 def test_pod_identity_is_for_the_service_account_of_the_manifests():
     documents = yaml.safe_load_all((DEPLOY / "rbac.yaml").read_text())
     (account,) = (item["metadata"] for item in documents if item["kind"] == "ServiceAccount")
@@ -176,7 +192,6 @@ def test_only_owned_and_adopted_instances_can_be_terminated(instance_tags, is_al
 
 def test_a_foreign_instance_cannot_be_tagged_as_owned():
     context = tag_context("ResourceTag", CLUSTER_TAG) | tag_context("RequestTag", OURS)
-    context["aws:TagKeys"] = list(OURS)
     assert not Stack("shop").allows("ec2:CreateTags", ec2_arn("instance"), context)
 
 
@@ -218,8 +233,7 @@ def tagged(*kinds, values=OURS):
         ("ec2:CreateFleet", tagged("fleet", "instance"), ":volume/"),
         ("ec2:CreateLaunchTemplate", tagged("launch-template"), ""),
         ("ec2:CreateLaunchTemplate", tagged("launch-template", values=CLUSTER_TAG), "not allowed"),
-        ("ec2:CreateTags", {"Tags": tags.to_api({"Name": "a"})}, ""),
-        ("ec2:CreateTags", {"Tags": tags.to_api({"Name": "a", "team": "b"})}, "not allowed"),
+        ("ec2:CreateTags", {"Tags": tags.to_api({"Name": "a"})}, "not allowed"),
         ("ssm:GetParameter", {"Name": "/aws/service/bottlerocket/a"}, ""),
         ("ssm:GetParameter", {"Name": "/database/password"}, "not allowed"),
     ],
@@ -233,6 +247,7 @@ def test_unused_actions_leave_out_those_that_were_called_or_are_implied():
     calls = [Call("sqs:DeleteMessageBatch", {}, policy.REGION, "testing")]
     assert Stack("shop").actions - policy.unused_actions(calls) == {
         "sqs:DeleteMessage",
+        "ec2:CreateTags",
         "ec2:RunInstances",
         "iam:PassRole",
     }

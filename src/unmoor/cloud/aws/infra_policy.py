@@ -60,7 +60,12 @@ def build_controller_policy() -> JSON:
     return make_document(
         *_read_statements(),
         *_launch_statements(),
-        *_owner_statements(),
+        _allow(
+            "RemoveOwned",
+            ["ec2:DeleteLaunchTemplate", "ec2:TerminateInstances"],
+            _ec2_arns("instance", "launch-template"),
+            StringEquals={f"aws:ResourceTag/{tags.MANAGED_BY}": _CLUSTER},
+        ),
         _allow("ReadInterruptions", queue_actions, {"Fn::GetAtt": ["InterruptionQueue", "Arn"]}),
         only_if("AssumesRole", _allow("AssumeRole", assume_actions, {"Ref": "AssumeRoleArn"})),
     )
@@ -127,25 +132,6 @@ def _launch_statements() -> list[JSON]:
         only_if(
             "HasExtraNodeRoles",
             _allow("PassExtraNodeRoles", ["iam:PassRole"], extra_roles, StringEquals=to_ec2),
-        ),
-    ]
-
-
-def _owner_statements() -> list[JSON]:
-    is_owned = {f"aws:ResourceTag/{tags.MANAGED_BY}": _CLUSTER}
-    return [
-        _allow(
-            "NameOwnedInstances",
-            ["ec2:CreateTags"],
-            _ec2_arns("instance"),
-            StringEquals=is_owned,
-            **{"ForAllValues:StringEquals": {"aws:TagKeys": ["Name"]}},
-        ),
-        _allow(
-            "RemoveOwned",
-            ["ec2:DeleteLaunchTemplate", "ec2:TerminateInstances"],
-            _ec2_arns("instance", "launch-template"),
-            StringEquals=is_owned,
         ),
     ]
 
