@@ -9,7 +9,9 @@ from click.testing import CliRunner
 
 from unmoor.app import price_books
 from unmoor.app.cli import main
-from unmoor.app.cli.run import PLACEHOLDER
+from unmoor.app.cli.run import PLACEHOLDER, run
+from unmoor.cloud.aws.infra import build_template
+from unmoor.model.settings import SETTINGS
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAME = "prices"
@@ -58,3 +60,23 @@ def test_nothing_of_it_is_asked_for_unless_it_is_wanted() -> None:
 
     assert pod["containers"][0]["args"] == ["run", f"--cluster-name={PLACEHOLDER}"]
     assert "volumes" not in pod
+
+
+def test_the_aws_patch_and_settings_fit_the_deployment_and_the_stack() -> None:
+    deployment = documents((DEPLOY / "deployment.yaml").read_text())["Deployment"]
+    patch = yaml.safe_load((DEPLOY / "aws/deployment-patch.yaml").read_text())
+    config = yaml.safe_load((DEPLOY / "aws/settings.yaml").read_text())
+    [container] = patch["spec"]["template"]["spec"]["containers"]
+    command, *args = container["args"]
+    options = run.make_context(command, args).params
+
+    kustomization = yaml.safe_load((DEPLOY / "aws/kustomization.yaml").read_text())
+    assert all((DEPLOY / "aws" / file).is_file() for file in kustomization["resources"])
+    assert patch["metadata"].items() <= deployment["metadata"].items()
+    assert container["name"] == deployment["spec"]["template"]["spec"]["containers"][0]["name"]
+    assert (command, options["cloud"]) == ("run", "aws")
+    assert config["metadata"]["name"] == options["settings_name"]
+    assert config["metadata"]["namespace"] == options["namespace"]
+    assert set(config["data"]) <= {setting.key for setting in SETTINGS}
+    outputs = {f"aws.{name}".lower() for name in build_template()["Outputs"]}
+    assert {key.lower() for key in config["data"]} <= outputs

@@ -219,8 +219,7 @@ def test_other_roles_need_their_parameters():
 
 
 def tagged(*kinds, values=OURS):
-    specifications = [{"ResourceType": kind, "Tags": tags.to_api(values)} for kind in kinds]
-    return {"TagSpecifications": specifications}
+    return {"TagSpecifications": tags.specifications(kinds, values)}
 
 
 @pytest.mark.parametrize(
@@ -233,7 +232,7 @@ def tagged(*kinds, values=OURS):
         ("ec2:CreateFleet", tagged("fleet", "instance"), ":volume/"),
         ("ec2:CreateLaunchTemplate", tagged("launch-template"), ""),
         ("ec2:CreateLaunchTemplate", tagged("launch-template", values=CLUSTER_TAG), "not allowed"),
-        ("ec2:CreateTags", {"Tags": tags.to_api({"Name": "a"})}, "not allowed"),
+        ("ec2:CreateTags", {"Tags": [{"Key": "Name", "Value": "a"}]}, "not allowed"),
         ("ssm:GetParameter", {"Name": "/aws/service/bottlerocket/a"}, ""),
         ("ssm:GetParameter", {"Name": "/database/password"}, "not allowed"),
     ],

@@ -1,0 +1,13 @@
+# The controller with `--cloud aws`. ../README.md has the command.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../namespace.yaml
+  - ../rbac.yaml
+  - ../deployment.yaml
+  - settings.yaml
+patches:
+  - path: deployment-patch.yaml
+images:
+  - name: unmoor
+    newName: registry.example/unmoor # your image
