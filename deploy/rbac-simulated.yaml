@@ -6,7 +6,7 @@ metadata:
 rules:
   - apiGroups: [sim.unmoor.dev]
     resources: [instances]
-    verbs: [get, list, create, patch]
+    verbs: [get, list, watch, create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -43,8 +43,8 @@ def test_the_shipped_story_holds_and_tells_what_it_cost() -> None:
     assert len(ending["checks"]) > 3
     assert all(check["held"] for check in ending["checks"])
     assert [check["held"] for check in ending["shutdowns"]["checks"]] == 5 * [True]
-    assert len(ending["nodes_removed"]) == 11
-    assert ending["evictions"] == 16
+    assert len(ending["nodes_removed"]) == 12
+    assert ending["evictions"] == 18
     assert ending["refusals"] > 0, "the budget had to hold something back"
     assert 0 < ending["usd_per_h_after"] < ending["usd_per_h_before"]
     assert ending["spent_usd"] > 0
@@ -53,10 +53,11 @@ def test_the_shipped_story_holds_and_tells_what_it_cost() -> None:
     done = {one.pop("method"): one for one in ending["done"]}
     assert done["drift"] == {"commands": 5, "nodes": 5, "moved_pods": 12}
     assert done["emptiness"] == {"commands": 1, "nodes": 1, "moved_pods": 0}
-    assert saved["moved_pods"] + 12 + 3 == ending["evictions"], "no pod moved more than once"
+    assert saved["moved_pods"] + 12 + 3 + 2 == ending["evictions"], "no pod moved more than once"
     # The other two nodes that are gone cost less.
     fallen = ending["usd_per_h_before"] - ending["usd_per_h_after"]
-    assert 0 < saved["usd_per_h"] <= fallen
+    mailer_usd_per_h = 0.02907  # the spot node that is added last
+    assert 0 < saved["usd_per_h"] <= fallen + mailer_usd_per_h
 
 
 def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
@@ -97,6 +98,8 @@ def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
         "a newer image is published: ami-al2-2; unmoor looks for one every 60 seconds",
         *5 * ("has drifted, AMIDrift: image ami-al2 -> ami-al2-2",),
         *5 * ("AMIDrift: image ami-al2 -> ami-al2-2", "is Launching", "is ready", "is Succeeded"),
+        *("A spot interruption", "spot warning:", "ordered batch-", "is ready for pods"),
+        *("asked shop/mailer-", "told the cloud to end"),
         "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",
         "drift: 5 commands took 5 nodes out of service and moved 12 pods",
         "held    every machine has the newer image",

@@ -2,12 +2,14 @@
 
 import json
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.aws import events
+from tests.contract.interruptions_port import QUEUE, RULES, Sender
 from unmoor.cloud.aws.interruptions import AwsInterruptions, parse_message
 from unmoor.model.interruption import InterruptionKind as Kind
 from unmoor.runtime.ports import CloudError
@@ -147,3 +149,27 @@ async def test_a_missing_status_permission_names_the_action(aws, aws_client):
 
     with pytest.raises(CloudError, match="allow ec2:DescribeInstanceStatus"):
         await AwsInterruptions(aws_client).scheduled()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", RULES)
+async def test_aws_keeps_the_contract(aws, aws_client, rule):
+    sqs, statuses = aws.boto("sqs"), []
+    url = sqs.create_queue(QueueName=QUEUE)["QueueUrl"]
+    aws.handlers["ec2:DescribeInstanceStatus"] = lambda _: {"InstanceStatuses": statuses}
+    bodies = {
+        Kind.SPOT_WARNING: events.spot_warning,
+        Kind.REBALANCE: events.rebalance,
+        Kind.SCHEDULED_CHANGE: events.health_event,
+        Kind.STOPPING: partial(events.state_change, state="stopping"),
+        Kind.TERMINATING: partial(events.state_change, state="terminated"),
+    }
+
+    async def send(kind):
+        instance_id = f"i-{len(statuses)}"
+        scheduled = [{"Code": "instance-retirement"}] if kind is Kind.SCHEDULED_CHANGE else []
+        statuses.append({"InstanceId": instance_id, "Events": scheduled})
+        sqs.send_message(QueueUrl=url, MessageBody=bodies[kind](instance_id))
+        return instance_id
+
+    await rule(Sender(AwsInterruptions(aws_client), send))

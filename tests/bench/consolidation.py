@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import agent, engine, zone
+from tests.bench import agent, engine, interruption, zone
 from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
 
 CLUSTERS = (100, 300, 1_000)
@@ -288,5 +288,6 @@ BENCHMARKS = (
         read_planning,
     ),
     zone.BENCHMARK,
+    interruption.BENCHMARK,
 )
 """All of them, in the order of the page."""

@@ -129,7 +129,7 @@ async def peopled(mix: Mix, given: dict[str, str], delays: Delays) -> World:
         delays=delays,
     )
     objects = [*generator.generate(mix, offers)]
-    objects += [_instance(body, mix.cluster) for ref, body in objects if _machine_of(ref, body)]
+    objects += [instance_of(body, mix.cluster) for ref, body in objects if _machine_of(ref, body)]
     named = given | {"aws.clusterName": mix.cluster}
     objects.append(settings(CONFIG_MAP_NAME, NAMESPACE, named))
     await loading.load(world.server, objects, cluster=mix.cluster)
@@ -202,7 +202,7 @@ def _machine_of(ref: Ref, body: JSON) -> str:
     return next(machines, "") if ref.kind == kinds.NODES.kind else ""
 
 
-def _instance(node: JSON, cluster: str) -> tuple[Ref, JSON]:
+def instance_of(node: JSON, cluster: str) -> tuple[Ref, JSON]:
     """What the cloud has for a node."""
     meta = node["metadata"]
     labels = meta["labels"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench import page
+from tests.bench import interruption, page
 from tests.bench.__main__ import number, shown
 from tests.bench.engine import BENCHMARKS
 from tests.bench.measuring import Benchmark, Figure, Size
@@ -15,12 +15,12 @@ from tests.bench.measuring import Benchmark, Figure, Size
 TINY = Size(
     nodes=12, pods=300, rate=500, seconds=0.5, face_pods=20, placed_pods=100, placed_in_all=100
 )
-MEASURED = [one for one in BENCHMARKS if one.name != "parts"]
+MEASURED = [one for one in BENCHMARKS if one.name != "parts"] + [interruption.BENCHMARK]
 """The parts are tests themselves."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("measured", MEASURED, ids=[one.name for one in MEASURED])
+@pytest.mark.parametrize("measured", MEASURED, ids=[one.name for one in MEASURED])  # T394
 def test_a_benchmark_runs(measured: Benchmark) -> None:
     figures = {figure.name: figure for figure in measured.read(measured.run(TINY))}
 

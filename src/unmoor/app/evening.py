@@ -35,11 +35,11 @@ class Saved(msgspec.Struct, frozen=True, kw_only=True):
         return f"consolidation: {counted(self.commands, 'command')} {what}"
 
 
-def wanted(objects: manifests.Objects) -> tuple[tuple[Ref, int], ...]:
+def wanted(objects: manifests.Objects, key: str = REPLICAS) -> tuple[tuple[Ref, int], ...]:
     """Return which workloads shrink or grow, and to how many pods; what is no number is nothing."""
     found = []
     for ref, body in objects:
-        given = str((body["metadata"].get("annotations") or {}).get(REPLICAS, ""))
+        given = str((body["metadata"].get("annotations") or {}).get(key, ""))
         if ref.kind == "Deployment" and given.isdecimal():
             found.append((ref, int(given)))
     return tuple(found)

@@ -36,7 +36,7 @@ from unmoor.runtime.controller import Controller, OnLeadership, Options, Ports
 from unmoor.runtime.executor import ThreadExecutor
 from unmoor.runtime.garbage_rests import GarbageRests
 from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, LeaseTimes
-from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing
+from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, interruptions_of
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import OBSERVING, RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
@@ -104,11 +104,14 @@ async def run(options: RunOptions, on_bound: Callable[[Bound], None]) -> None:
         recorder = EventRecorder(api, clock, instance=options.identity)
         live = _LiveSettings(read, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
+        rests = GarbageRests()
         controller = Controller(
             Ports(
                 api=api,
                 clock=clock,
-                executor=ThreadExecutor(rests=GarbageRests()),
+                executor=ThreadExecutor(rests=rests),
+                urgent_executor=ThreadExecutor("unmoor-provisioning", rests),
+                interruptions=interruptions_of(cloud, clock),
                 recorder=recorder,
                 cloud=cloud and MeteredCloud(cloud, metrics, clock),
                 fencing=options.fencing,

@@ -1,9 +1,10 @@
 """A rehearsal: a person's manifests come up in a simulated cluster, and nodes are taken out of it.
 
-Six chapters: the cluster comes up, from pods that wait or from machines that are given; the node
+Seven chapters: the cluster comes up, from pods that wait or from machines that are given; the node
 with the most pods is deleted; nodes that fall empty go when their time is up; in the evening
 workloads shrink, and consolidation makes the bill fall; a newer image is there, and the fleet is
-replaced node by node; what happened, what it cost, and whether everything held.
+replaced node by node; a spot instance is reclaimed; what happened, what it cost, and whether
+everything held.
 
 Must not: print. ``app.cli.demo`` shows the lines.
 """
@@ -24,17 +25,21 @@ from unmoor.app.narrator import Line, Narrator
 from unmoor.app.overruns import Overruns
 from unmoor.app.price_books import Offer
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.model import kinds, names
+from unmoor.model import kinds, names, settings
 from unmoor.model.base import JSON, Ref
+from unmoor.model.cluster import SPOT_WARNING
+from unmoor.model.interruption import SPOT_NOTICE_S, instance_id
 from unmoor.model.pod import Pod
 from unmoor.model.wording import counted, named
 from unmoor.runtime.controller import Options
 from unmoor.runtime.informer import Informer
-from unmoor.runtime.ports import ApiError
+from unmoor.runtime.ports import ApiError, interruptions_of
 from unmoor.runtime.store import Store
 from unmoor.runtime.story import Record
+from unmoor.sim import interruptions
 from unmoor.sim.actors.kubelet import RUN_SECONDS
 from unmoor.sim.apiserver import ROOMY
+from unmoor.sim.manifests import settings as settings_manifest
 from unmoor.sim.world import Process, World
 
 UP_LIMIT_S = 600.0
@@ -47,6 +52,8 @@ STUCK_S = 60.0
 """Nothing changes for so long: pods that wait will wait for ever."""
 CALM_S = 20.0
 """Nothing changes for so long: the cluster has come to rest."""
+SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
+"""On a Deployment: how many pods it gets last, on a node that then receives a spot warning."""
 NO_MACHINES = (
     "there is neither a Provisioner nor a Machine among the manifests, so no node that could be "
     "taken out of service: add one, as examples/shop/1-provisioners.yaml does"
@@ -130,6 +137,7 @@ class Rehearsal:
                 Options(cluster=manifests.cluster_of(self._objects, "demo"), lease=None),
                 observers=[self._hear],
             )
+            unmoor.interruptions = interruptions_of(world.cloud, world.clock)
             await unmoor.start()
             try:
                 return await self._chapters()
@@ -155,6 +163,7 @@ class Rehearsal:
         checks += await self._empty()
         checks += await self._evening()
         checks += await self._renewal()
+        checks += await self._interruption()
         await self._come_to_rest()
         checks = [*self._placed(), *checks, *self._tidy()]
         return Ending(
@@ -338,6 +347,44 @@ class Rehearsal:
         ]
 
     # Chapter 6.
+
+    async def _interruption(self) -> list[Check]:
+        scaled = evening.wanted(self._objects, SPOT_INTERRUPTION)
+        if not scaled:
+            return []
+        self._chapter("A spot interruption")
+        narrator, store = self._narrator, self._store
+        await self._enable_interruptions()
+        for ref, replicas in scaled:
+            narrator.tell("you", f"kubectl scale {ref} --replicas={replicas}")
+            await self._world.api.patch(ref, {"spec": {"replicas": replicas}})
+        self._changed_at = narrator.at_s
+        await self._come_to_rest()
+        await self._rest()
+        spot = [m for m in store.sorted(kinds.MACHINES) if m.capacity_type == names.SPOT]
+        if not spot:
+            return [Check("there is a spot node to interrupt", held=False)]
+        node = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
+        ready, name = readiness.by_owner(store), node.node_name
+        narrator.tell("cluster", f"spot warning: {name} is reclaimed in 2 minutes", is_warning=True)
+        await self._world.machines.announce(instance_id(node.provider_id), SPOT_WARNING)
+        is_in_time = await self._until(
+            lambda: store.node(name) is None and not readiness.missing(store, ready),
+            SPOT_NOTICE_S - LOOK_AGAIN_S,
+        )
+        what = f"the pods of node {name} were ready elsewhere before it was reclaimed"
+        return [Check(what, is_in_time, ", ".join(readiness.missing(store, ready)))]
+
+    async def _enable_interruptions(self) -> None:
+        data = interruptions.SETTINGS
+        ref, body = settings_manifest(settings.CONFIG_MAP_NAME, settings.NAMESPACE, data)
+        for needed, manifest in (*loading.namespaces_of([(ref, body)]), (ref, body)):
+            if await self._find(needed) is None:
+                await self._world.api.create(needed, manifest)
+        await self._world.api.patch(ref, {"data": data})
+        self._narrator.tell("you", f"set {', '.join(data)} in {ref}")
+
+    # Chapter 7.
 
     def _tidy(self) -> list[Check]:
         self._chapter("What came of it")

@@ -35,7 +35,7 @@ from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.controller import Options
 from unmoor.runtime.informer import Informer
-from unmoor.runtime.ports import ApiError
+from unmoor.runtime.ports import ApiError, interruptions_of
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.store import Store
 from unmoor.sim import paced
@@ -258,6 +258,7 @@ class Sandbox:
             cloud=trouble.cloud(world.cloud),
             observers=[self._narrator.hear],
         )
+        process.interruptions = interruptions_of(world.cloud, world.clock)
         await process.start()
         stack.push_async_callback(process.stop)
         trouble.process = process

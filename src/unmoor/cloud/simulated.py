@@ -24,6 +24,7 @@ import msgspec
 from unmoor.cloud import choice, simulated_account
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.plugins import CloudContext
+from unmoor.cloud.simulated_interruptions import SimulatedInterruptions
 from unmoor.engine.pricing import Choice
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import (
@@ -37,7 +38,7 @@ from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, La
 from unmoor.model.kinds import INSTANCES
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.selection import Selection, Wish
-from unmoor.runtime.ports import Api, ApiError, CloudError, Query, Unreachable
+from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, Query, Unreachable
 
 T = TypeVar("T")
 
@@ -124,6 +125,10 @@ class SimulatedCloud:
     async def discover(self, wish: Wish) -> Selection:
         """What is listed in the account, by ``simulated_account``."""
         return self._selected(wish, await _translated(self._settings))
+
+    def interruptions(self, clock: Clock) -> SimulatedInterruptions:
+        """Return a new interruption queue."""
+        return SimulatedInterruptions(self._api, clock)
 
     def _selected(self, wish: Wish, settings: dict[str, str]) -> Selection:
         zones = {one.zone for kind in self._types.values() for one in kind.offerings}

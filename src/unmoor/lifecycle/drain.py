@@ -294,7 +294,7 @@ def _select_evictions(
     if left_s is not None:
         reclaim_s = min(reclaim_s, left_s - reclaim.MARGIN_S)
     draining_s = moment.mono - memory.begun_at
-    return reclaim.select_evictions(view, plan, left_s=reclaim_s, draining_s=draining_s)
+    return reclaim.select_evictions(view, plan, moment, left_s=reclaim_s, draining_s=draining_s)
 
 
 def _cut_short(order: Order, plan: Plan, moment: Moment) -> list[tuple[AnyEffect, Verdict]]:

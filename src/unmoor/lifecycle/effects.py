@@ -131,9 +131,11 @@ class Nominate(Effect, frozen=True, kw_only=True):
     """Keep in the view which pods are to go where, so that nobody takes the place away meanwhile.
 
     ``places``: str of the Ref of a node or machine to pod keys. It is of the droppable kind.
+    ``destinations``: the reverse, by uid, for pods that a spot warning displaces.
     """
 
     places: dict[str, tuple[Key, ...]]
+    destinations: dict[str, Ref] = {}
 
 
 class Avoid(Effect, frozen=True, kw_only=True):

@@ -73,6 +73,8 @@ class Memory(msgspec.Struct, frozen=True):
     told: Told = Told()
     refused: dict[str, Refused] = {}
     kept_out_at: dict[str, float] = {}
+    displaced: dict[str, Key] = {}
+    """By uid, the pods that a spot warning displaces. A new one ends the batch."""
     scenery: Scenery = msgspec.field(default_factory=Scenery)
     solver: Solver = msgspec.field(default_factory=Solver)
 
@@ -104,12 +106,12 @@ def _at_rest(memory: Memory | None) -> Memory | None:
 def _batch(view: View, wanting: Wanting, memory: Memory, moment: Moment) -> Memory:
     """Let pods that are new join the batch; the first begins one, and a spot warning ends it."""
     uids = frozenset(pod.uid for pod in wanting.pods)
+    displaced = reclaim.find_displaced(view, wanting.pods)
+    if not displaced.keys() <= memory.displaced.keys():
+        return msgspec.structs.replace(memory, known=uids, displaced=displaced, began_at=-math.inf)
     if uids <= memory.known:
         return msgspec.structs.replace(memory, known=uids)
     began_at = moment.mono if memory.began_at is None else memory.began_at
-    nodes = {pod.node_name for pod in wanting.leaving if pod.uid not in memory.known}
-    if any((node := view.node(name)) and reclaim.reclaim_at(view, node) for name in nodes):
-        began_at = -math.inf
     return msgspec.structs.replace(memory, known=uids, began_at=began_at, latest_at=moment.mono)
 
 
@@ -166,7 +168,12 @@ def _plan(
     retry_s = view.settings.cadence.pending_pod_retry_s
     again_at = moment.mono if order.is_cut else moment.after(retry_s)
     return Step(
-        effects=(*order.creates, *_nominated(result.places), *say_all(complaints), *said),
+        effects=(
+            *order.creates,
+            *_nominated(result.places, batch.displaced),
+            *say_all(complaints),
+            *said,
+        ),
         memory=msgspec.structs.replace(
             batch,
             began_at=None,
@@ -314,10 +321,11 @@ class Order:
         )
 
 
-def _nominated(places: dict[Key, Ref]) -> Iterator[Nominate]:
+def _nominated(places: dict[Key, Ref], displaced: dict[str, Key]) -> Iterator[Nominate]:
     by_place: dict[str, list[Key]] = {}
     for pod, ref in places.items():
         by_place.setdefault(str(ref), []).append(pod)
     if by_place:
         planned = {place: tuple(pods) for place, pods in by_place.items()}
-        yield Nominate(places=planned, why="pods are planned onto them")
+        destinations = {uid: places[pod] for uid, pod in displaced.items() if pod in places}
+        yield Nominate(places=planned, destinations=destinations, why="pods are planned onto them")

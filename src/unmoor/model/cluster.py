@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import UTC, datetime
 
 from msgspec import field
 
@@ -77,6 +77,10 @@ SIMULATED_SHELF = Ref("ConfigMap", "unmoor-sim-cloud", namespace="kube-system")
 """Where the simulated cloud reads what it has none of."""
 UNAVAILABLE = "unavailable"
 """Its key: one stock-out a line."""
+SPOT_WARNING = "sim.unmoor.dev/spot-warning"
+REBALANCE = "sim.unmoor.dev/rebalance"
+MAINTENANCE = "sim.unmoor.dev/maintenance"
+"""Labels of an Instance that announce an interruption. The value is when, in Unix seconds."""
 
 
 class InstanceSpec(Struct):
@@ -116,6 +120,13 @@ class Instance(Object):
 
     spec: InstanceSpec = InstanceSpec()
     status: InstanceStatus = InstanceStatus()
+
+    def notice_time(self, label: str) -> datetime | None:
+        """Return the time in an interruption label, None if it is missing or not a time."""
+        try:
+            return datetime.fromtimestamp(int(self.metadata.labels.get(label, "")), UTC)
+        except (ValueError, OverflowError, OSError):
+            return None
 
     @property
     def provider_id(self) -> str:

@@ -62,6 +62,8 @@ class Asked(StrEnum):
     NOMINATION = "nomination"
     """Which pods are to go there? (str of the Ref of a node or machine) -> tuple of pod keys; not a
     question, but what we have answered ourselves"""
+    DESTINATION = "destination"
+    """Where is a pod of a node with a spot warning to go? (its uid) -> Ref of a node or machine"""
     SUPPOSED = "supposed"
     """Which conditions would a machine have? (its uid) -> tuple of Condition; as with nominations,
     what we know ourselves, where we only observe"""

@@ -16,7 +16,6 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from unmoor.model import names
 from unmoor.model.base import Key, Object, Ref
 from unmoor.model.disruption import Disruption
 from unmoor.model.disruption_budget import PodDisruptionBudget
@@ -87,12 +86,6 @@ def _launching(machine: Machine) -> tuple[str, ...]:
     return () if machine.claims or machine.is_deleting else ("",)
 
 
-def _awaited_by(machine: Machine) -> list[str]:
-    made_for = machine.metadata.annotations.get(names.MADE_FOR)
-    is_coming = not (machine.is_initialized or machine.is_deleting)
-    return made_for.split(",") if made_for and is_coming else []
-
-
 def _labels_of_selected(budget: PodDisruptionBudget) -> list[tuple[str, str, str]]:
     """A label that all whom it selects have; where none is sure, only the namespace."""
     selector = budget.spec.selector
@@ -115,7 +108,6 @@ INDEXES: tuple[Index, ...] = (
     Index("machines_by_claim", "Machine", lambda machine: machine.claims),
     Index("machines_by_instance_id", "Machine", _instance_ids),
     Index("machines_without_instance", "Machine", _launching),
-    Index("machines_by_awaiting_pod", "Machine", _awaited_by),
     Index("machines_by_provisioner", "Machine", lambda machine: _given(machine.provisioner_name)),
     Index("budgets_by_namespace", "PodDisruptionBudget", lambda budget: [budget.namespace]),
     Index("budgets_by_label", "PodDisruptionBudget", _labels_of_selected),
@@ -251,10 +243,6 @@ class View:
     def machines_without_instance(self) -> tuple[Machine, ...]:
         """The machines that have no provider id yet and are not being deleted."""
         return self._by("machines_without_instance", "Machine", "")
-
-    def machines_coming_for(self, pod: Pod) -> tuple[Machine, ...]:
-        """The machines that were created for a pod and are not initialized yet."""
-        return self._by("machines_by_awaiting_pod", "Machine", "/".join(pod.key))
 
     def is_claimed(self, provider_id: str) -> bool:
         """Some machine stands for this cloud machine, or is linked to it."""

@@ -1,26 +1,31 @@
 """Times the evictions on a node that the cloud will reclaim at a known time.
 
 Evicting at once would leave a pod Pending while its replacement node boots, although it could have
-kept running. So a pod for which a Machine is coming up stays until that Machine is initialized, but
-no longer than leaves it its grace period. Every pod still goes through the Eviction API.
+kept running. So a pod stays until the node that provisioning has planned for it is initialized, as
+long as there is still time for its grace period. Every pod goes through the Eviction API.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
 
 import msgspec
 
+from unmoor.model.base import Key
+from unmoor.model.kinds import MACHINES
+from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
+from unmoor.model.observation import Asked
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy.drain import Plan
 
 MARGIN_S = 10.0
 """A pod is evicted early enough to end this long before the instance does."""
-PLANNING_S = 3.0
-"""How long provisioning gets to create a Machine for a pod. Without one, the pod goes."""
+PLANNING_S = 10.0
+"""How long provisioning gets to plan a destination for a pod. Without one, the pod goes."""
 
 
 def reclaim_at(view: View, node: Node) -> datetime | None:
@@ -35,19 +40,47 @@ def seconds_left(view: View, node: Node, moment: Moment) -> float | None:
     return None if deadline is None else (deadline - moment.wall).total_seconds() - MARGIN_S
 
 
-def select_evictions(view: View, plan: Plan, *, left_s: float, draining_s: float) -> Plan:
+def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
+    """Return, by uid, the pods that are on a warned node or may replace a pod that is."""
+    owners = {
+        owner.uid
+        for machine in view.all(MACHINES).values()
+        if machine.is_deleting and machine.reclaim_at is not None
+        for node in view.nodes_of(machine.provider_id)
+        for pod in view.pods_on(node.name)
+        for owner in pod.metadata.owner_references
+    }
+    if not owners:
+        return {}
+    return {
+        pod.uid: pod.key
+        for pod in pods
+        if any(owner.uid in owners for owner in pod.metadata.owner_references)
+    }
+
+
+def select_evictions(
+    view: View, plan: Plan, moment: Moment, *, left_s: float, draining_s: float
+) -> Plan:
     """Return the plan with the pods to evict now. Those out of time go first, in any tier."""
-    urgent = [pod for pod in plan.waiting if not pod.is_deleting and pod.grace_s >= left_s]
     if plan.forced:
         return plan
+    urgent = [pod for pod in plan.waiting if not pod.is_deleting and pod.grace_s >= left_s]
     movable = [
         pod
         for pod in plan.turn
-        if pod.grace_s < left_s and not _awaits_replacement(view, pod, draining_s)
+        if pod.grace_s < left_s and not _awaits_replacement(view, pod, moment, draining_s)
     ]
     urgent.sort(key=lambda pod: (-pod.grace_s, pod.key))
     return msgspec.structs.replace(plan, turn=(*urgent, *movable))
 
 
-def _awaits_replacement(view: View, pod: Pod, draining_s: float) -> bool:
-    return not pod.is_naked and (draining_s < PLANNING_S or bool(view.machines_coming_for(pod)))
+def _awaits_replacement(view: View, pod: Pod, moment: Moment, draining_s: float) -> bool:
+    """Provisioning renews a destination for as long as it stands, and replaces one that failed."""
+    planned = view.answer(Asked.DESTINATION, pod.uid)
+    if planned is None or planned.result is None:
+        return not pod.is_naked and draining_s < PLANNING_S
+    destination: Machine | Node | None = view.find(planned.result)
+    if destination is not None and destination.is_initialized and not destination.is_deleting:
+        return False
+    return moment.mono < planned.at.after(view.settings.cadence.pending_pod_retry_s + PLANNING_S)

@@ -207,6 +207,8 @@ class Interpreter:
             return
         for place, pods in effect.places.items():
             self._answer(Asked.NOMINATION, place, pods, None)
+        for uid, destination in effect.destinations.items():
+            self._answer(Asked.DESTINATION, uid, destination, None)
 
     # The API server.
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from datetime import datetime
 from http import HTTPStatus
-from typing import Any, Generic, Literal, Protocol, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
 
 import msgspec
 
@@ -269,6 +269,20 @@ class Interruptions(Protocol):
     async def scheduled(self) -> tuple[Interruption, ...]:
         """Return the pending scheduled changes, of any cluster. This needs no queue."""
         ...
+
+
+@runtime_checkable
+class SendsInterruptions(Protocol):
+    """The optional part of a cloud provider."""
+
+    def interruptions(self, clock: Clock) -> Interruptions:
+        """Return its interruptions port. A process calls this once."""
+        ...
+
+
+def interruptions_of(cloud: object, clock: Clock) -> Interruptions | None:
+    """Return a provider's interruptions port, None if it has none."""
+    return cloud.interruptions(clock) if isinstance(cloud, SendsInterruptions) else None
 
 
 class Fencing(Protocol):

@@ -61,6 +61,8 @@ class Checkers:
         """For how long a process has heard nothing by now: one watch after the other may hang."""
         self.launches: dict[str, tuple[str, str, float]] = {}
         """By token: the instance's name, the process that launched it, and when."""
+        self.interrupted: set[str] = set()
+        """Instances, by name, for which the cloud has sent a notice that calls for a drain."""
         self.limits = purchases.Limits(truth)
         self.past = Past(truth, allowances)
         self._voluntary = voluntary.rules(self.past)
@@ -278,7 +280,7 @@ def _is_gone(entry: Entry) -> bool:
 
 
 def _machine_goes_for_a_reason(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """Unmoor deletes a Machine when its node goes, its instance is gone, or none came to be."""
+    """Unmoor deletes a Machine when its node goes, its instance goes, or none came to be."""
     del act
     old = entry.old
     if old is None or true.is_deleting(old) or not _is_gone(entry):
@@ -290,6 +292,8 @@ def _machine_goes_for_a_reason(self: Checkers, act: Act, entry: Entry) -> Iterat
         return
     instance = self.truth.instance_of(provider_id)
     if instance is None or true.is_going(instance):
+        return
+    if true.name(instance) in self.interrupted:
         return
     if replaced.taken_back(self.truth, old):
         served = [one for one in replaced.serving(self.truth, old) if not self.is_unseen(one)]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from unmoor.sim import interruptions
 from unmoor.sim.draws import CONSISTENCY_FAULTS, KINDS_OF_FAULTS
 from unmoor.sim.methods import METHODS
 from unmoor.sim.shutdowns.draws import OUTAGES, OUTCOMES
@@ -28,7 +29,7 @@ def expected(*, shutdowns: bool = False) -> list[str]:
     for method, row in METHODS.items():
         found += [f"{method}/delete {phase}" for phase in DELETING]
         found += [f"{method}/replace {phase}" for phase in REPLACING if row.takes_pods]
-    return [*found, *FAULTS]
+    return [*found, *(f"interruptions {what}" for what in interruptions.COUNTED), *FAULTS]
 
 
 def never_met(met: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:

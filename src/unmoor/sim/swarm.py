@@ -24,7 +24,7 @@ from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.wording import counted
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.runtime.story import Record, describe, tell
-from unmoor.sim import manifests, settled, virtual
+from unmoor.sim import interruptions, manifests, settled, virtual
 from unmoor.sim import truth as true
 from unmoor.sim.actors.kubelet import KubeletDelays
 from unmoor.sim.allowances import Allowances
@@ -98,6 +98,7 @@ class Run:
     """One world in the making. A subclass is another family of worlds (``shutdowns``)."""
 
     _manners = EASY
+    _may_interrupt = True
 
     def __init__(
         self,
@@ -134,6 +135,14 @@ class Run:
         self._crew = Crew(self._world, drawn, cloud, self._witness, self._checkers, meddling)
         self._shortages = Shortages(self._world.api, self._world.clock, drawn.demands.shortages)
         self._nodes = 0
+        self._interruptor: interruptions.Interruptor | None = None
+        if self._may_interrupt and interruptions.has_interruptions(drawn.seed):
+            self._interruptor = interruptions.Interruptor(self._world, self._checkers, drawn.seed)
+            self._draw = msgspec.structs.replace(
+                drawn, settings=drawn.settings | interruptions.SETTINGS
+            )
+            for member in self._crew.members:
+                member.process.interruptions = self._interruptor
 
     def _time_s(self) -> float:
         return asyncio.get_running_loop().time()
@@ -159,18 +168,23 @@ class Run:
             "people": self._people.run(),
             "mischief": self._crew.run(end_s),
             "shortages": self._shortages.run(),
+            **({"interruptions": self._interruptor.run(end_s)} if self._interruptor else {}),
         }
 
     async def _calm(self) -> None:
         await self._crew.calm()
+        if self._interruptor is not None:
+            self._interruptor.is_calm = True
         await self._shortages.end()
         await self._people.settle()
 
     def _unsettled(self) -> list[tuple[str, str, Ref]]:
-        return settled.unsettled(self._truth, self._checkers.past)
+        interrupted = self._interruptor.unsettled() if self._interruptor else ()
+        return [*settled.unsettled(self._truth, self._checkers.past), *interrupted]
 
     def _faults(self) -> Mapping[str, int]:
-        return self._crew.weather()
+        counts = self._interruptor.counts.items() if self._interruptor else ()
+        return {**self._crew.weather(), **{f"interruptions {what}": n for what, n in counts if n}}
 
     def _preface(self, _breach: Breach) -> Iterable[str]:
         return self._draw.lines()
@@ -214,14 +228,20 @@ class Run:
             return
         await self._calm()
         self._nodes = sum(1 for _ in self._truth.all("Node"))
-        await self._until(
-            lambda: bool(self._checkers.breaches) or self._is_quiet(), LIVENESS_LIMIT_S
-        )
+        await self._until_quiet()
+        if self._interruptor is not None and self._is_quiet() and not self._checkers.breaches:
+            await self._interruptor.check_drain()
+            await self._until_quiet()
         for rule, message, ref in self._unsettled():
             self._checkers.breach(rule, message, ref)
         if not self._checkers.breaches and not self._is_quiet():
             self._checkers.breach("unmoor-comes-to-rest", "it goes on writing")
         self._hold_cordons()
+
+    async def _until_quiet(self) -> None:
+        await self._until(
+            lambda: bool(self._checkers.breaches) or self._is_quiet(), LIVENESS_LIMIT_S
+        )
 
     def _hold_cordons(self) -> None:
         """R27: a person's cordon is there until a person takes it away."""

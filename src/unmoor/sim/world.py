@@ -21,7 +21,7 @@ import msgspec
 from unmoor.model.instance import InstanceType
 from unmoor.runtime.controller import Controller, Options, Ports
 from unmoor.runtime.loop import InlineExecutor
-from unmoor.runtime.ports import Api, Cloud, Fencing
+from unmoor.runtime.ports import Api, Cloud, Fencing, Interruptions
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
@@ -145,6 +145,8 @@ class Process:
         self._gate = Gate(self._api)
         self.fencing: Fencing | None = None
         """The plug-in of its next start."""
+        self.interruptions: Interruptions | None = None
+        """The queue of its next start. It outlives the process."""
         self.controller: Controller | None = None
         self.clock = VirtualClock(world.epoch)
         """Its own: only its wall clock may be wrong."""
@@ -173,6 +175,7 @@ class Process:
                 recorder=recorder,
                 cloud=self._cloud,
                 fencing=self.fencing,
+                interruptions=self.interruptions,
                 jitter=dice.random,
             ),
             self._options,

@@ -73,8 +73,10 @@ def demo(
     budgets hold, and empty nodes go when their time is up. Deployments with the annotation
     sim.unmoor.dev/evening-replicas shrink to that, and consolidation makes the bill fall.
     Where a node template has sim.unmoor.dev/evening-image, that image comes last and the fleet is
-    rolled. Then comes what was saved and what it cost. Without FOLDER, a second cluster shows a
-    graceful reboot and a power cut. The exit code is 1 if anything did not hold.
+    rolled. A Deployment with sim.unmoor.dev/evening-spot-interruption is then scaled to that, and
+    its spot node is interrupted. Then comes what was saved and what it cost. Without FOLDER, a
+    second cluster shows a graceful reboot and a power cut. The exit code is 1 if anything did not
+    hold.
     """
     from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
     from rich.console import Console  # noqa: PLC0415

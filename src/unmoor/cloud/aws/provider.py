@@ -14,12 +14,13 @@ from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo, ClusterInfoProvider
 from unmoor.cloud.aws.discovery import Discovery
 from unmoor.cloud.aws.instance_types import InstanceTypeProvider
+from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.aws.launch import Launcher
 from unmoor.cloud.plugins import CloudContext
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.node_model import resolve_types
 from unmoor.model.selection import Selection, Wish, empty_selectors
-from unmoor.runtime.ports import CloudError, PortError
+from unmoor.runtime.ports import Clock, CloudError, PortError
 
 log = structlog.get_logger()
 
@@ -45,6 +46,7 @@ class AwsCloud:
 
     def __init__(self, client: AwsClient, context: CloudContext) -> None:
         """Assemble the parts; nothing is sent yet."""
+        self._client = client
         self._context = context
         self._cluster = ClusterInfoProvider(client, context)
         self._types = InstanceTypeProvider(client, context.settings, context.clock)
@@ -98,6 +100,11 @@ class AwsCloud:
     async def discover(self, wish: Wish) -> Selection:
         """Return what a node template's selectors match."""
         return await self._discovery.resolve(wish)
+
+    def interruptions(self, clock: Clock) -> AwsInterruptions:
+        """Return the interruptions port."""
+        del clock
+        return AwsInterruptions(self._client)
 
     async def aclose(self) -> None:
         """Stop a running refresh of the instance types."""

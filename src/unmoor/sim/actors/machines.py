@@ -8,6 +8,8 @@ With ``spec.poweredOff`` it loses power at once: Stopping, after a while Stopped
 again: Pending, then Running. By hand:
 ``kubectl patch instance NAME --type merge -p '{"spec":{"poweredOff":true}}'``.
 
+Two minutes after a spot warning (``cloud.simulated_interruptions``) it is Terminated.
+
 Must not: touch nodes. What runs on a machine, and falls silent with it, is the kubelet's part.
 """
 
@@ -17,9 +19,10 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from unmoor.model.cluster import Instance
+from unmoor.model.cluster import SPOT_WARNING, Instance
+from unmoor.model.interruption import SPOT_NOTICE_S
 from unmoor.model.kinds import INSTANCES
-from unmoor.model.moment import HOUR, Moment, rfc3339
+from unmoor.model.moment import HOUR, Moment, earliest, rfc3339
 from unmoor.sim.actors.actor import Actor, Key, Seconds, Stage
 
 
@@ -43,6 +46,7 @@ class Machines(Actor):
         super().__init__(stage)
         self.delays = delays
         self._since: dict[str, tuple[str, float]] = {}
+        self._reclaim_at: dict[str, float] = {}
 
     async def kill(self, name: str) -> None:
         """Let one machine die now. A machine that is not there has nothing to lose."""
@@ -58,11 +62,19 @@ class Machines(Actor):
         """Start a machine again once it has stopped. Raises as ``power_off`` does."""
         await self.api.patch(INSTANCES.ref(name), {"spec": {"poweredOff": False}})
 
+    async def announce(self, name: str, label: str) -> None:
+        """Send an interruption notice for one machine, unless it has had one of this kind."""
+        instance = await self.api.get(INSTANCES.ref(name))
+        if label not in (instance["metadata"].get("labels") or {}):
+            now = str(int(self.stage.clock.now().wall.timestamp()))
+            await self.api.patch(INSTANCES.ref(name), {"metadata": {"labels": {label: now}}})
+
     def look(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Every change of an Instance concerns that Instance."""
         del kind
         if new is None:
             self._since.pop(old.name if old else "", None)
+            self._reclaim_at.pop(old.name if old else "", None)
         else:
             self.mark((new.name,))
 
@@ -77,7 +89,14 @@ class Machines(Actor):
             more = {"restarts": instance.status.restarts + 1} if requested == "Pending" else None
             await self._become(instance, requested, more)
             return None
-        return await self._advance(instance, phase, since, moment)
+        reclaim_at = None
+        if SPOT_WARNING in instance.metadata.labels and phase != "Terminated":
+            left_s = SPOT_NOTICE_S - moment.since_s(instance.notice_time(SPOT_WARNING))
+            reclaim_at = self._reclaim_at.setdefault(instance.name, moment.after(left_s))
+            if moment.mono >= reclaim_at:
+                await self._become(instance, "Terminated")
+                return None
+        return earliest(reclaim_at, await self._advance(instance, phase, since, moment))
 
     async def _advance(
         self, instance: Instance, phase: str, since: float, moment: Moment

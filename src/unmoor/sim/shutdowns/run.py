@@ -51,6 +51,7 @@ def run_shutdown_seed(
 
 
 class _ShutdownRun(Run):
+    _may_interrupt = False
     _manners = Manners(tracks_node_managers=True)
 
     @cached_property

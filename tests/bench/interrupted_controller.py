@@ -1,0 +1,177 @@
+"""The controller of the interruption benchmark. ``tests.bench.interruption`` starts it."""
+
+import asyncio
+import json
+import os
+import random
+import sys
+from collections import Counter
+from pathlib import Path
+
+import msgspec
+
+from tests.aws import events
+from tests.bench.gauges import Stopwatch, memory_mb
+from tests.bench.interrupted_cluster import WARNED
+from tests.bench.looking import Reluctant
+from unmoor.app import logs
+from unmoor.app.collecting import settle
+from unmoor.app.metrics import Metrics
+from unmoor.cloud.aws.client import AwsClient
+from unmoor.cloud.aws.interruptions import AwsInterruptions
+from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.kube.access import Config
+from unmoor.kube.auth import Secret, Token
+from unmoor.kube.client import KubeApi
+from unmoor.lifecycle import on_sale
+from unmoor.lifecycle.effects import Acknowledge, Delete
+from unmoor.lifecycle.step import Step
+from unmoor.model import kinds, settings
+from unmoor.model.aws_settings import AWSSettings
+from unmoor.policy import methods
+from unmoor.policy.look import Look
+from unmoor.policy.simulation import Simulator
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.runtime.executor import ThreadExecutor
+from unmoor.runtime.garbage_rests import GarbageRests
+from unmoor.runtime.reconcilers import RECONCILERS
+from unmoor.runtime.recorder import EventRecorder
+
+POLL_S = 0.05
+QUIET_S = 3.0
+LIMIT_S = 600
+
+
+class TimedCloud(SimulatedCloud):
+    def __init__(self, api):
+        super().__init__(api)
+        self.launches = asyncio.Queue()
+
+    async def create(self, request):
+        self.launches.put_nowait(request)
+        return await super().create(request)
+
+
+class Observed:
+    def __init__(self):
+        self.steps = Counter()
+        self.acknowledged = set()
+        self.deleted = set()
+        self.crashes = 0
+        self.pass_s = 0.0
+
+    def __call__(self, record):
+        self.steps[record.reconciler] += 1
+        self.crashes += bool(record.crash)
+        for effect in (outcome.effect for outcome in record.outcomes if outcome.problem is None):
+            if isinstance(effect, Acknowledge):
+                self.acknowledged.add(effect.notice.id)
+            elif isinstance(effect, Delete) and record.reconciler == "interruption":
+                self.deleted.add(effect.ref.name)
+
+    def consolidate(self, view, _key, simulator, moment):
+        """A pass that evaluates every node and proposes nothing, followed at once by the next."""
+        simulator, watch = simulator or Simulator(), Stopwatch()
+        look = Look(view, moment, simulator)
+        if look.simulation is not None:
+            look.__dict__["simulation"] = Reluctant(look.simulation)
+            methods.propose(look)
+        self.pass_s = max(self.pass_s, watch.wall_s)
+        return Step(effects=on_sale.asked(view, moment), memory=simulator, wake_at=moment.mono)
+
+
+async def _until(holds):
+    async with asyncio.timeout(LIMIT_S):
+        while not holds():  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
+
+
+async def _flood(instances, observed):
+    watch = Stopwatch()
+    await _until(lambda: len(observed.acknowledged) >= len(instances))
+    lost = len(instances) - len(observed.deleted)
+    return {"messages": len(instances), "wall_s": watch.wall_s, "cpu_s": watch.cpu_s, "lost": lost}
+
+
+async def _warnings(instances, cloud, send):
+    launch_s = []
+    for instance_id in instances[:WARNED]:
+        await asyncio.sleep(QUIET_S)
+        while not cloud.launches.empty():
+            cloud.launches.get_nowait()
+        watch = Stopwatch()
+        await send(events.spot_warning(instance_id))
+        await asyncio.wait_for(cloud.launches.get(), LIMIT_S)
+        launch_s.append(watch.wall_s)
+    return {"launch_s": launch_s}
+
+
+def _assemble(api, aws, cluster, observed):
+    clock, rests = SystemClock(), GarbageRests()
+    ports = Ports(
+        api=api,
+        clock=clock,
+        executor=ThreadExecutor(rests=rests),
+        urgent_executor=ThreadExecutor("unmoor-provisioning", rests),
+        recorder=EventRecorder(api, clock),
+        cloud=TimedCloud(api),
+        interruptions=AwsInterruptions(aws),
+        jitter=random.Random(1).random,
+    )
+    observers = (logs.LogObserver(clock), Metrics(clock), observed)
+    return Controller(ports, Options(lease=None, cluster=cluster), observers=observers)
+
+
+async def measure(scenario, queue, url, given):
+    clock, observed, instances = SystemClock(), Observed(), given["instances"]
+    access = Config(
+        server=given["url"], auth=Token(Secret(given["token"])), authority=given["authority"]
+    )
+    rows = [
+        msgspec.structs.replace(row, step=observed.consolidate)
+        if row.name == "deprovisioning" and scenario == "warnings"
+        else row
+        for row in RECONCILERS
+    ]
+    async with (
+        KubeApi(access, clock=clock, random=random.Random(1)) as api,
+        AwsClient(AWSSettings, clock) as aws,
+        asyncio.TaskGroup() as tasks,
+    ):
+        controller = _assemble(api, aws, given["cluster"], observed)
+        work = [*map(tasks.create_task, (controller.run(rows), controller.ports.recorder.run()))]
+        await settle(controller.informer)
+        await _until(lambda: _has_started(observed, len(instances)))
+        ref = kinds.CONFIG_MAPS.ref(settings.CONFIG_MAP_NAME, settings.NAMESPACE)
+        await api.patch(ref, {"data": {"aws.interruptionQueueName": queue}})
+        if scenario == "flood":
+            figures = await _flood(instances, observed)
+        else:
+            # A change of the settings steps every key again.
+            observed.steps.clear()
+            await _until(lambda: _has_started(observed, len(instances)))
+            figures = await _warnings(
+                instances,
+                controller.ports.cloud,
+                lambda body: aws.call("sqs:SendMessage", QueueUrl=url, MessageBody=body),
+            )
+        for task in work:
+            task.cancel()
+    return figures | {
+        "crashes": observed.crashes,
+        "pass_s": observed.pass_s,
+        "peak_mb": memory_mb(),
+    }
+
+
+def _has_started(observed, machines):
+    rows = ("machine", "disruption-conditions", "consistency")
+    is_stepped = all(observed.steps[row] >= machines for row in rows)
+    return is_stepped and observed.steps["deprovisioning"] > 0
+
+
+if __name__ == "__main__":
+    with Path(os.devnull).open("w") as nowhere:
+        logs.configure(level="info", form="json", stream=nowhere)
+        print(json.dumps(asyncio.run(measure(*sys.argv[1:], json.loads(sys.stdin.read())))))

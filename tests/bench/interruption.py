@@ -1,0 +1,82 @@
+"""How fast interruptions are handled: a flood of messages, and one warning in a large cluster.
+
+This process runs SQS (moto). The API server and the controller have a process each.
+"""
+
+import json
+import os
+import subprocess
+import sys
+
+from tests.aws import events, fake
+from tests.bench.gauges import percentile
+from tests.bench.measuring import GIB, ROOT, Benchmark, Figure, server
+
+QUEUE = "interruptions"
+FLOODED_NODES = 1_000
+PODS_PER_FLOODED_NODE = 10
+MAX_PODS = 100_000
+LIMIT_S = 1800
+
+
+def _measure(aws, scenario, nodes, pods):
+    sqs = aws.boto("sqs")
+    url = sqs.create_queue(QueueName=QUEUE)["QueueUrl"]
+    with server("tests.bench.interrupted_cluster", str(nodes), str(pods)) as (line, _):
+        if scenario == "flood":
+            for instance_id in json.loads(line)["instances"]:
+                sqs.send_message(QueueUrl=url, MessageBody=events.spot_warning(instance_id))
+        inherited = {key: value for key, value in os.environ.items() if not key.startswith("AWS_")}
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.bench.interrupted_controller", scenario, QUEUE, url],
+            cwd=ROOT,
+            env=inherited | aws.env,
+            input=line,
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
+            timeout=LIMIT_S,
+        )
+    counts = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
+    left = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=counts)["Attributes"]
+    aws.reset()
+    return json.loads(done.stdout) | {"left": sum(map(int, left.values()))}
+
+
+def run(size):
+    nodes = min(size.nodes, FLOODED_NODES)
+    with fake.serving() as aws:
+        aws.handlers["ec2:DescribeInstanceStatus"] = lambda _: {}
+        return {
+            "flood": _measure(aws, "flood", nodes, min(size.pods, nodes * PODS_PER_FLOODED_NODE)),
+            "warnings": _measure(aws, "warnings", size.nodes, min(size.pods, MAX_PODS)),
+        }
+
+
+def read(raw):
+    flood, warnings = raw["flood"], raw["warnings"]
+    yield Figure("flood: messages", flood["messages"], "")
+    yield Figure("flood: until all are handled", flood["wall_s"], "s", goal=30.0)
+    yield Figure("flood: processor time of the controller", flood["cpu_s"], "s")
+    yield Figure("flood: Machines that were not deleted", flood["lost"], "", goal=0.0)
+    yield Figure("flood: messages left in the queue", flood["left"], "", goal=0.0)
+    first, *later = warnings["launch_s"]
+    yield Figure("warning to launch, the first since the start", first, "s", goal=2.0)
+    yield Figure("warning to launch, median", percentile(sorted(later), 50), "s", goal=2.0)
+    yield Figure("warning to launch, slowest", max(later), "s", goal=2.0)
+    yield Figure("the longest consolidation pass meanwhile", warnings["pass_s"], "s")
+    yield Figure("peak memory of the controller", warnings["peak_mb"] / GIB, "GiB", goal=1.5)
+    yield Figure("steps that crashed", flood["crashes"] + warnings["crashes"], "", goal=0.0)
+
+
+BENCHMARK = Benchmark(
+    "interruption",
+    "Interruptions",
+    "A whole controller, the embedded API server and moto's SQS, each in a process of its own. "
+    "Flood: the queue holds a spot warning for each of 1,000 nodes with 10,000 pods; the time runs "
+    "from setting the queue's name until every message is deleted. Warnings: 5,000 nodes and "
+    "100,000 pods, with consolidation passes running back to back; the time runs from sending a "
+    "warning until the simulated cloud is called to launch the replacement.",
+    run,
+    read,
+)
