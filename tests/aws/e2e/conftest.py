@@ -1,0 +1,144 @@
+"""`unmoor run --cloud aws` as a process, on a real control plane, under the RBAC of deploy/."""
+
+import asyncio
+import os
+import subprocess
+from random import Random
+
+import pytest
+
+from tests.aws.account import SELECTOR, Account
+from tests.aws.e2e.kubelets import Kubelets
+from tests.controlplane import ControlPlane, binaries_or_skip
+from tests.e2e.test_processes import DEPLOY, UNMOOR, kubeconfig_of_service_account
+from tests.scenarios import objects
+from tests.scenarios.settings import SETTINGS
+from tests.scenarios.stage import Stage
+from unmoor.kube import config
+from unmoor.kube.client import KubeApi
+from unmoor.model import kinds
+from unmoor.model.crds import all_crds
+from unmoor.runtime.clock import SystemClock
+
+QUEUE = "interruptions"
+USER_DATA_SECRET = "s3cret-join-token"
+AWS_SETTINGS = {
+    "aws__defaultInstanceProfile": "nodes",
+    "aws__interruptionQueueName": QUEUE,
+    "cadence__discoveryMemory": "1s",
+    "cadence__interruptionWait": "1s",
+    # The default: a restart must not let garbage collection hide a second instance.
+    "cadence__instanceGcGrace": "30s",
+}
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    binaries_or_skip()
+    with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
+        started.wait_for_service_account()
+        started.create(*all_crds())
+        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
+        started.kubectl("wait", "--for=condition=Established", *crds)
+        for file in ("namespace.yaml", "rbac.yaml"):
+            started.kubectl("apply", f"--filename={DEPLOY / file}")
+        started.create(objects.settings("karpenter", **SETTINGS | AWS_SETTINGS)[1])
+        yield started
+
+
+class ControllerProcess:
+    def __init__(self, kubeconfig, log):
+        self.log, self._kubeconfig, self._process = log, kubeconfig, None
+
+    async def start(self):
+        arguments = ["--cloud=aws", "--address=127.0.0.1", "--metrics-port=0", "--health-port=0"]
+        with self.log.open("a") as log:
+            self._process = await asyncio.create_subprocess_exec(
+                *(UNMOOR, "run", *arguments, "--identity=e2e", "--log-level=debug"),
+                env=os.environ | {"KUBECONFIG": str(self._kubeconfig)},
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+
+    async def stop(self):
+        self._process.terminate()
+        assert await self._process.wait() == 0
+
+    async def kill(self):
+        if self._process.returncode is None:
+            self._process.kill()
+            await self._process.wait()
+
+
+class Cluster(Stage):
+    """The scenarios' stage, with an AWS account in place of the simulated cloud."""
+
+    def __init__(self, api, account, controller):
+        super().__init__(api, SystemClock(), None, controller, None)
+        self.account, self.aws = account, account.aws
+        self._queue_url = self.aws.boto("sqs").create_queue(QueueName=QUEUE)["QueueUrl"]
+
+    async def pool(self, name, *, template=None, **spec):
+        """Create a namespace, a node template and a Provisioner, all with this name."""
+        fields = {"amiFamily": "AL2023", "userData": f"#!/bin/sh\necho {USER_DATA_SECRET}"}
+        fields |= {"subnetSelector": SELECTOR, "securityGroupSelector": SELECTOR}
+        await self.apply(
+            objects._object(kinds.NODE_TEMPLATES, name, spec=fields | (template or {}))
+        )
+        await self.field(name, providerRef={"name": name}, labels={objects.FIELD: name}, **spec)
+
+    def send(self, body):
+        self.aws.boto("sqs").send_message(QueueUrl=self._queue_url, MessageBody=body)
+
+    def queued_messages(self):
+        names = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
+        response = self.aws.boto("sqs").get_queue_attributes(
+            QueueUrl=self._queue_url, AttributeNames=names
+        )
+        return sum(map(int, response["Attributes"].values()))
+
+    async def until_instances(self, what, condition, within_s=90):
+        """Wait until the live instances meet a condition, and return them by id."""
+
+        async def probe():
+            instances = await asyncio.to_thread(self.account.live_instances)
+            return [instances] if condition(list(instances.values())) else []
+
+        return (await self.eventually(what, probe, within_s))[0]
+
+    async def delete_pools(self):
+        for resource in (kinds.PROVISIONERS, kinds.NODE_TEMPLATES):
+            for item in await self.listed(resource):
+                await self.delete(resource.ref(item.name))
+        await self.until_instances("all instances are terminated", lambda live: not live)
+        for resource in (kinds.MACHINES, kinds.NODES):
+            await self.gone(*(resource.ref(item.name) for item in await self.listed(resource)))
+
+
+@pytest.fixture
+async def cluster(aws, plane, tmp_path):
+    """After each test: no instance is left, nothing crashed, and no secret was written."""
+    controller = ControllerProcess(kubeconfig_of_service_account(plane), tmp_path / "unmoor.log")
+    access = config.load(path=str(plane.kubeconfig))
+    async with KubeApi(access, clock=SystemClock(), random=Random(0)) as api:
+        stage = Cluster(api, Account(aws, objects.CLUSTER), controller)
+        kubelets = asyncio.create_task(Kubelets(api, stage.clock, stage.account).run())
+        await controller.start()
+        try:
+            yield stage
+            await stage.delete_pools()
+            await controller.stop()
+        finally:
+            await controller.kill()
+            print(controller.log.read_text()[-20_000:])  # noqa: T201 - pytest shows it on failure
+            if not kubelets.cancel():
+                kubelets.result()
+            await asyncio.wait([kubelets])
+        for deployment in await stage.listed(kinds.DEPLOYMENTS):
+            await stage.delete(kinds.DEPLOYMENTS.ref(deployment.name, deployment.namespace))
+    written = (
+        controller.log.read_text() + plane.kubectl("get", "events,disruptions", "-Aojson").stdout
+    )
+    for forbidden in ("Traceback", USER_DATA_SECRET, aws.env["AWS_SECRET_ACCESS_KEY"]):
+        assert forbidden not in written
