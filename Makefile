@@ -150,6 +150,10 @@ else
 endif
 	@$(PYTEST_E2E) -m e2e
 
+.PHONY: e2e-aws
+e2e-aws: $(STAMP) controlplane ## Run `unmoor run --cloud aws` on that control plane and a fake AWS account
+	@$(PYTEST) -v -m e2e tests/aws/e2e
+
 ##@ Stages of .ci/run and make soak
 
 .PHONY: ci-slow

@@ -23,7 +23,7 @@ MAX_TERMINATIONS = 500
 PAGE_SIZE = 200
 """The SDK parses a page on the event loop, so pages are smaller than EC2's limit of 1,000."""
 DESCRIBE_IDLE_S = 0.03
-TERMINATE_IDLE_S = 0.1
+TERMINATE_IDLE_S = 0.5
 
 _PROVIDER_ID = re.compile(rf"{SCHEME}:///([^/]+)/(i-[0-9a-z]+)")
 _PER_INSTANCE_ERRORS = {errors.INSTANCE_NOT_FOUND, "OperationNotPermitted", "UnauthorizedOperation"}
