@@ -17,13 +17,9 @@ PSEUDO_PARAMETERS = {
     "AWS::URLSuffix": "amazonaws.com",
     "AWS::NoValue": None,
 }
-<<<<<<< Updated upstream
 IMPLIED_ACTIONS = frozenset(
     {"ec2:CreateTags", "ec2:RunInstances", "iam:PassRole", "sts:TagSession"}
 )
-=======
-IMPLIED_ACTIONS = frozenset({"ec2:RunInstances", "ec2:CreateTags", "iam:PassRole", "sts:TagSession"})
->>>>>>> Stashed changes
 """AWS checks these during other calls."""
 AUTHORIZED_AS = {"sqs:DeleteMessageBatch": "sqs:DeleteMessage"}
 CREATED_BY = {
@@ -166,10 +162,7 @@ def _requests(action, params, created):
             yield "ec2:RunInstances", ec2_arn(kind), context
     for kind in created:
         yield "ec2:CreateTags", ec2_arn(kind), {"ec2:CreateAction": action.removeprefix("ec2:")}
-<<<<<<< Updated upstream
     if action == "ec2:CreateTags":
         yield action, ec2_arn("instance"), {}
-=======
->>>>>>> Stashed changes
     if action == "ssm:GetParameter":
         yield action, f"arn:aws:ssm:{REGION}::parameter{params['Name']}", {}
