@@ -3,6 +3,7 @@
 import gc
 import weakref
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -75,4 +76,16 @@ async def test_passes_on_a_thread_rest() -> None:
     executor = ThreadExecutor(rests=GarbageRests())
 
     assert (await executor.run(gc.get_threshold))[2] == NEVER
+    assert gc.get_threshold() == DEFAULT
+
+
+def test_overlapping_passes_restore_the_thresholds_when_the_last_ends():
+    rests = GarbageRests()
+    first, second = rests.during_pass(), rests.during_pass()
+
+    with ExitStack() as later:
+        with first:
+            later.enter_context(second)
+        assert gc.get_threshold()[2] == NEVER
+
     assert gc.get_threshold() == DEFAULT

@@ -23,6 +23,7 @@ from unmoor.lifecycle.effects import Create, Evict
 from unmoor.model import kinds, names
 from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.instance import LaunchRequest
 from unmoor.model.interruption import instance_id
 from unmoor.runtime.around import ApiAround
 from unmoor.runtime.controller import Options
@@ -513,6 +514,53 @@ async def test_pods_that_fit_elsewhere_are_evicted_within_seconds():
         (evicted_s,) = c.times(Evict, warned_s)
         assert evicted_s < 5
         assert not c.times(Create, warned_s)
+
+
+@in_virtual_time
+async def test_a_ready_node_without_a_machine_is_a_destination_too():
+    async with cluster(simulated=True) as c:
+        node = await c.web()
+        labels = {objects.FIELD: "shop"}
+        await c.cloud.create(LaunchRequest(token="t", cluster="other", machine="", labels=labels))
+        await c.elapse(10)
+        warned_s = c.clock.now().mono
+        await c.world.machines.announce(node, SPOT_WARNING)
+        await c.elapse(20)
+
+        (evicted_s,) = c.times(Evict, warned_s)
+        assert evicted_s < 5
+        assert not c.times(Create, warned_s)
+
+
+@in_virtual_time
+async def test_pods_wait_for_a_machine_that_was_already_launching():
+    async with cluster(boot_s=50, simulated=True) as c:
+        node = await c.web()
+        await c.apply(objects.machine("coming", provisioner="shop", field="shop"))
+        await c.elapse(10)
+        warned_s = c.clock.now().mono
+        await c.world.machines.announce(node, SPOT_WARNING)
+        await c.elapse(60)
+
+        (evicted_s,) = c.times(Evict, warned_s)
+        assert 40 <= evicted_s <= 45
+        assert not c.times(Create, warned_s)
+
+
+@in_virtual_time
+async def test_a_restart_during_the_two_minutes_changes_nothing():
+    async with cluster(boot_s=50, simulated=True) as c:
+        node = await c.web()
+        warned_s = c.clock.now().mono
+        await c.world.machines.announce(node, SPOT_WARNING)
+        await c.elapse(20)
+        await c.unmoor.kill()
+        await c.unmoor.start()
+        await c.elapse(50)
+
+        (evicted_s,) = c.times(Evict, warned_s)
+        assert 50 <= evicted_s <= 56
+        assert len(c.times(Create, warned_s)) == 1
 
 
 @in_virtual_time

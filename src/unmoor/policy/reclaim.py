@@ -75,12 +75,20 @@ def select_evictions(
     return msgspec.structs.replace(plan, turn=(*urgent, *movable))
 
 
+def _takes_pods(view: View, destination: Machine | Node | None) -> bool:
+    if destination is None or destination.is_deleting:
+        return False
+    if isinstance(destination, Machine):
+        return destination.is_initialized
+    is_unmanaged = not view.machines_of(destination.provider_id)
+    return destination.is_ready and (destination.is_initialized or is_unmanaged)
+
+
 def _awaits_replacement(view: View, pod: Pod, moment: Moment, draining_s: float) -> bool:
     """Provisioning renews a destination for as long as it stands, and replaces one that failed."""
     planned = view.answer(Asked.DESTINATION, pod.uid)
     if planned is None or planned.result is None:
         return not pod.is_naked and draining_s < PLANNING_S
-    destination: Machine | Node | None = view.find(planned.result)
-    if destination is not None and destination.is_initialized and not destination.is_deleting:
+    if _takes_pods(view, view.find(planned.result)):
         return False
     return moment.mono < planned.at.after(view.settings.cadence.pending_pod_retry_s + PLANNING_S)

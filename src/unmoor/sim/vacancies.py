@@ -168,7 +168,8 @@ def _is_late(truth: Truth, node: JSON, slack_s: float) -> bool:
     age_s = (truth.now() - max([true.created_at(node), *since])).total_seconds()
     was_up = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
     usual = Cadence()
-    limit_s = usual.unready_node_limit_s if was_up else usual.registration_limit_s
+    is_booting = truth.is_ours(node) and not was_up
+    limit_s = usual.registration_limit_s if is_booting else usual.unready_node_limit_s
     return age_s + slack_s >= limit_s
 
 
