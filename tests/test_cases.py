@@ -39,7 +39,7 @@ SHUTDOWN = {
 }
 WANTED = {
     *(f"{group}{n}" for group, last in SHUTDOWN.items() for n in range(1, last + 1)),
-    *(f"T{number:03}" for number in range(1, 384)),
+    *(f"T{number:03}" for number in range(1, 457)),
     *("V405", "V407"),
 }
 

@@ -10,7 +10,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +19,7 @@ import pytest
 
 from tests import ending
 from tests.controlplane import ControlPlane, binaries_or_skip, eventually
+from tests.e2e.deployed import DEPLOY, UNMOOR, kubeconfig_of_service_account
 from unmoor.model import names
 from unmoor.model.crds import all_crds
 
@@ -30,8 +30,6 @@ class Asked(Protocol):
     def get(self, *args: str) -> dict[str, Any]: ...
 
 
-UNMOOR = Path(sys.executable).with_name("unmoor")
-DEPLOY = Path(__file__).parents[2] / "deploy"
 PATIENCE_S = 60.0
 QUICK = {"cadence.deprovisioningPoll": "500ms", "cadence.drainPoll": "200ms"}
 
@@ -50,19 +48,6 @@ def plane(tmp_path: Path) -> Iterator[ControlPlane]:
         for file in ("namespace.yaml", "rbac.yaml", "rbac-simulated.yaml"):
             up.kubectl("apply", f"--filename={DEPLOY / file}")
         yield up
-
-
-def kubeconfig_of_service_account(plane: ControlPlane) -> Path:
-    """The kubeconfig of the account that deploy/ gives to the controller."""
-    token = plane.kubectl("create", "token", "unmoor", "--namespace=karpenter").stdout.strip()
-    config = json.loads(plane.kubeconfig.read_text())
-    cluster = config["clusters"][0]["name"]
-    config["users"] = [{"name": "unmoor", "user": {"token": token}}]
-    config["contexts"] = [{"name": "x", "context": {"cluster": cluster, "user": "unmoor"}}]
-    config["current-context"] = "x"
-    path = plane.directory / "unmoor.kubeconfig"
-    path.write_text(json.dumps(config))
-    return path
 
 
 @contextmanager

@@ -349,15 +349,9 @@ SETTINGS: tuple[Setting, ...] = (
 
 NOT_YET = frozenset(
     {
-        "aws.assumeRoleARN",
-        "aws.assumeRoleDuration",
-        "aws.clusterCABundle",
-        "aws.clusterEndpoint",
-        "aws.defaultInstanceProfile",
         "aws.enablePodENI",
         "aws.enableENILimitedPodDensity",
         "aws.vmMemoryOverheadPercent",
-        "aws.tags",
         "aws.reservedENIs",
         "cadence.unsyncedWait",
         "cadence.multiConsolidationLimit",
@@ -365,7 +359,6 @@ NOT_YET = frozenset(
         "cadence.consolidationMemory",
         "cadence.notFoundGrace",
         "cadence.launchMemory",
-        "cadence.discoveryMemory",
         "cadence.nodeMetrics",
     }
 )

@@ -63,8 +63,10 @@ MayAct: TypeAlias = Callable[[], bool]
 
 CONCURRENT_REQUESTS_MAX = 100
 """In flight at once for all steps together: to the API server, and likewise to fencing."""
-CONCURRENT_CLOUD_MAX = 50
-"""The same for the cloud, which is slower and must not hold the others up."""
+CONCURRENT_CLOUD_MAX = 200
+"""The same for cloud reads and terminations, which a provider can merge into batches."""
+MAX_CONCURRENT_LAUNCHES = 50
+"""Launches have their own limit, so that they never queue behind reads."""
 NODES_IN_A_PAGE = 500
 
 _REFUSALS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID, ProblemKind.FAILED})
@@ -116,6 +118,7 @@ class Interpreter:
         self._recorder = recorder
         self._requests = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
         self._calls = asyncio.Semaphore(CONCURRENT_CLOUD_MAX)
+        self._launches = asyncio.Semaphore(MAX_CONCURRENT_LAUNCHES)
         self._fencing_calls = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
         self._looking_for_nodes = asyncio.Lock()
         self._inbox = Inbox(None, store, clock)
@@ -168,7 +171,9 @@ class Interpreter:
                 return self._inbox.acknowledgements
             case Observe(asked=Asked.MESSAGES):
                 return nullcontext()  # A spot warning must not queue behind other calls.
-            case Launch() | Terminate():
+            case Launch():
+                return self._launches
+            case Terminate():
                 return self._calls
             case Observe() if effect.asked not in OF_THE_API_SERVER:
                 return self._fencing_calls if effect.asked is Asked.POWER else self._calls

@@ -10,7 +10,7 @@ import pytest
 from tests.aws.account import SELECTOR, Account
 from tests.aws.e2e.kubelets import Kubelets
 from tests.controlplane import ControlPlane, binaries_or_skip
-from tests.e2e.test_processes import DEPLOY, UNMOOR, kubeconfig_of_service_account
+from tests.e2e.deployed import DEPLOY, UNMOOR, kubeconfig_of_service_account
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
 from tests.scenarios.stage import Stage

@@ -47,6 +47,7 @@ async def test_pending_pods_get_instances_that_join_from_their_user_data(cluster
     machines = await cluster.listed(kinds.MACHINES)
     nodes = [await cluster.node(await cluster.node_of(machine.name)) for machine in machines]
     assert sorted(node.name for node in nodes) == sorted(cluster.account.live_instances())
+    assert all(names.NODE_TEMPLATE_HASH in item.metadata.annotations for item in machines)  # T415
     assert [node.status.capacity["pods"] for node in nodes] == ["2", "2"]
     assert all("dedicated" in {taint.key for taint in node.spec.taints} for node in nodes)
     assert all(names.INSTANCE_FAMILY in node.metadata.labels for node in nodes)
@@ -181,3 +182,26 @@ async def test_broken_pool_is_reported_and_deleting_a_provisioner_terminates_eve
 
     await cluster.until_instances("all instances are terminated", lambda live: not live)
     assert len(cluster.aws.fleets.launches) == 3
+
+
+async def test_t419_inline_provider_launches_and_deleting_the_node_terminates(cluster):
+    subnet, group = cluster.account.subnets["us-east-1b"], cluster.account.group
+    provider = {
+        "amiFamily": "AL2023",
+        "instanceProfile": "inline",
+        "subnetSelector": {"aws-ids": subnet},
+        "securityGroupSelector": {"aws-ids": group},
+    }
+    await cluster.field(
+        "inline", providerRef=None, provider=provider, labels={objects.FIELD: "inline"}
+    )
+    await cluster.apply(objects.pod("bare", namespace="inline"))
+    await cluster.ready("inline", "bare", 1)
+    (launch,) = cluster.aws.fleets.launches.values()
+    assert launch.override["SubnetId"] == subnet
+    assert launch.template["NetworkInterfaces"][0]["Groups"] == [group]
+    assert launch.template["IamInstanceProfile"] == {"Name": "inline"}
+
+    await cluster.delete(kinds.NODES.ref(launch.instance_id))  # T449
+
+    await cluster.until_instances("the instance is terminated", lambda live: not live)

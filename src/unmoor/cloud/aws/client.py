@@ -125,10 +125,10 @@ class AwsClient:
 
     async def _session(self) -> AioSession:
         """Return the session for the role that the settings name now."""
-        settings = self._settings()
-        if not settings.assume_role_arn:
+        aws = self._settings()
+        if not aws.assume_role_arn:
             return self._base
-        key = (settings.assume_role_arn, settings.assume_role_duration_s)
+        key = (aws.assume_role_arn, aws.assume_role_duration_s)
         if key not in self._sessions:
             source = await self._base.get_credentials()
             if source is None:
@@ -138,7 +138,7 @@ class AwsClient:
                     service, region_name=self.region, config=_config(), **keys
                 ),
                 source,
-                settings.assume_role_arn,
+                aws.assume_role_arn,
                 extra_args={"RoleSessionName": "unmoor", "DurationSeconds": int(key[1])},
             )
             credentials = AioDeferredRefreshableCredentials(

@@ -39,7 +39,7 @@ class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
     selection: Selection
     subnets: Mapping[str, Subnet]
     cluster: ClusterInfo
-    settings: AWSSettings
+    aws: AWSSettings
     has_own_prices: bool = False
 
 
@@ -78,9 +78,11 @@ def _select(inputs: LaunchInputs) -> list[Choice]:
     except RequirementError as error:
         raise CloudError("invalid", str(error)) from None
     if not choices:
+        rendered = resources.render(request.requests)
+        requests = ",".join(f"{name}={amount}" for name, amount in rendered.items())
         raise CloudError(
             "invalid",
-            f"no instance type meets the requirements, fits {resources.render(request.requests)} "
+            f"no instance type meets the requirements, fits {requests or 'a node'} "
             f"and has an image and a subnet in awsnodetemplate/{request.node_class.name}; "
             "widen the requirements or the selectors",
         )
@@ -186,7 +188,7 @@ def _with_templates(
 
 def _shared_settings(inputs: LaunchInputs) -> SharedSettings:
     node_class = inputs.request.node_class
-    instance_profile = node_class.instance_profile or inputs.settings.default_instance_profile
+    instance_profile = node_class.instance_profile or inputs.aws.default_instance_profile
     if not instance_profile:
         raise CloudError(
             "invalid",
@@ -205,7 +207,7 @@ def _shared_settings(inputs: LaunchInputs) -> SharedSettings:
 def _shared_tags(inputs: LaunchInputs) -> dict[str, str]:
     """Later sources take precedence, so a user's tag never replaces an ownership tag."""
     request = inputs.request
-    user_tags = inputs.settings.tags | request.node_class.tags
+    user_tags = inputs.aws.tags | request.node_class.tags
     return user_tags | request.tags | tags.ownership(request.cluster)
 
 

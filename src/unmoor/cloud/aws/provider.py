@@ -151,7 +151,7 @@ class AwsCloud:
             cluster=await self._cluster.get()
             if needs_cluster
             else ClusterInfo(name=request.cluster),
-            settings=settings,
+            aws=settings,
             has_own_prices=book is not None and bool(book.listed),
         )
         return tuple(fleet.plan(inputs))

@@ -1,0 +1,23 @@
+"""The installed command, and the ServiceAccount that deploy/ gives it."""
+
+import json
+import sys
+from pathlib import Path
+
+from tests.controlplane import ControlPlane
+
+UNMOOR = Path(sys.executable).with_name("unmoor")
+DEPLOY = Path(__file__).parents[2] / "deploy"
+
+
+def kubeconfig_of_service_account(plane: ControlPlane) -> Path:
+    """The kubeconfig of the account that deploy/ gives to the controller."""
+    token = plane.kubectl("create", "token", "unmoor", "--namespace=karpenter").stdout.strip()
+    config = json.loads(plane.kubeconfig.read_text())
+    cluster = config["clusters"][0]["name"]
+    config["users"] = [{"name": "unmoor", "user": {"token": token}}]
+    config["contexts"] = [{"name": "x", "context": {"cluster": cluster, "user": "unmoor"}}]
+    config["current-context"] = "x"
+    path = plane.directory / "unmoor.kubeconfig"
+    path.write_text(json.dumps(config))
+    return path
