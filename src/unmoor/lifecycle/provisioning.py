@@ -54,6 +54,8 @@ from unmoor.policy.stock import Sold
 V = TypeVar("V")
 CREATED_MAX = 3_000
 """So many machines are created in one step; the others in the next, a moment later."""
+URGENT = -math.inf
+"""The start of a batch that a spot warning has ended."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -108,7 +110,7 @@ def _batch(view: View, wanting: Wanting, memory: Memory, moment: Moment) -> Memo
     uids = frozenset(pod.uid for pod in wanting.pods)
     displaced = reclaim.find_displaced(view, wanting.pods)
     if not displaced.keys() <= memory.displaced.keys():
-        return msgspec.structs.replace(memory, known=uids, displaced=displaced, began_at=-math.inf)
+        return msgspec.structs.replace(memory, known=uids, displaced=displaced, began_at=URGENT)
     if uids <= memory.known:
         return msgspec.structs.replace(memory, known=uids)
     began_at = moment.mono if memory.began_at is None else memory.began_at
@@ -156,12 +158,16 @@ def _plan(
     wanting = deferral.without_deferred(view, wanting, batch.kept_out_at, moment)
     scene, plan = planned(view, wanting, types, batch, moment)
     plan = _without_premature(view, plan, wanting, moment)
+    is_urgent = batch.began_at == URGENT
+    if is_urgent:
+        # Explaining unschedulable pods takes longer than planning. The next pass does it.
+        plan = msgspec.structs.replace(plan, refused={})
     order = Order(view, scene, plan, wanting)
     result = order.result()
     said, told = report.events(view, wanting, result, batch.told, moment)
     deferred = {pod.uid for pod in pending} - {pod.uid for pod in wanting.pending}
     told = msgspec.structs.replace(told, failed=_only(batch.told.failed, deferred) | told.failed)
-    kept_out_at = _only(batch.kept_out_at, deferred)
+    kept_out_at = _only(batch.kept_out_at, {pod.uid for pod in pending} if is_urgent else deferred)
     for pod in wanting.pending:
         if deferral.is_kept_out(plan.refused.get(pod.key) or ()):
             kept_out_at[pod.uid] = moment.mono
