@@ -324,7 +324,7 @@ async def test_only_the_clusters_unused_templates_are_deleted(aws, cloud):
 
 async def test_t414_request_that_no_type_fits_is_invalid(aws, cloud):
     """Karpenter reports insufficient capacity; here the Machine stays and shows the cause."""
-    with pytest.raises(CloudError, match=r"no instance type .* fits cpu=1k") as raised:
+    with pytest.raises(CloudError, match=r"no instance type .* fits cpu=1000") as raised:
         await cloud.create(launch_request(requests={"cpu": 10**6}))
 
     assert raised.value.kind == "invalid"

@@ -19,7 +19,7 @@ import pytest
 
 from tests import ending
 from tests.controlplane import binaries_or_skip, eventually
-from tests.e2e.test_processes import UNMOOR
+from tests.e2e.deployed import UNMOOR
 from unmoor.app import manifests
 
 PATIENCE_S = 60.0
