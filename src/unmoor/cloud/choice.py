@@ -14,7 +14,7 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from unmoor.engine.pricing import Choice
-from unmoor.engine.sites import OF_OFFERINGS
+from unmoor.engine.sites import OFFERING_KEYS, offering_filter, offering_values
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, LaunchRequest, Offering, OfferingName
 from unmoor.model.requirement import IN, Requirement, Requirements
@@ -103,9 +103,11 @@ def labels_of(
     instance_type: InstanceType, *, zone: str, capacity_type: str, extra: dict[str, str]
 ) -> dict[str, str]:
     """Return the labels of a machine: those of its offering win over those asked for."""
+    zone_id = next((sold.zone_id for sold in instance_type.offerings if sold.zone == zone), "")
     return {
         **extra,
         **instance_type.labels,
+        **({names.ZONE_ID: zone_id} if zone_id else {}),
         names.ZONE: zone,
         names.CAPACITY_TYPE: capacity_type,
     }
@@ -121,8 +123,8 @@ def named_types(types: Iterable[InstanceType], request: LaunchRequest) -> tuple[
 def suitable(types: Iterable[InstanceType], request: LaunchRequest) -> Iterator[Choice]:
     """Yield the offerings that meet a request, available or not. Raises RequirementError."""
     wanted = _requirements(request)
-    of_the_type = Requirements.all_of(one for one in wanted if one.key not in OF_OFFERINGS)
-    zone, capacity_type = (wanted.get(key) for key in OF_OFFERINGS)
+    of_the_type = Requirements.all_of(one for one in wanted if one.key not in OFFERING_KEYS)
+    allows = offering_filter(wanted)
     named = wanted.get(names.INSTANCE_TYPE)
     for one in types:
         name = one.labels.get(names.INSTANCE_TYPE)
@@ -133,7 +135,7 @@ def suitable(types: Iterable[InstanceType], request: LaunchRequest) -> Iterator[
         if not of_the_type.allows({**request.labels, **one.labels}):
             continue
         for offering in one.offerings:
-            if zone.allows(offering.zone) and capacity_type.allows(offering.capacity_type):
+            if allows(*offering_values(offering)):
                 yield Choice(one, offering)
 
 

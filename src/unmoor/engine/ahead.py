@@ -8,19 +8,23 @@ Must not: look at what is there; who asks says how much of the limits is used.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 import msgspec
 
-from unmoor.engine import blame
+from unmoor.engine import blame, node_classes
 from unmoor.engine.daemons import Daemon, asked_of
 from unmoor.engine.held import Held
 from unmoor.engine.limits import left_by
-from unmoor.engine.scene import Doubts, Started, Template, site_of_machine
+from unmoor.engine.node_classes import PoolClass, VolumeLimits
+from unmoor.engine.scene import Doubts, Place, Started, Template, site_of_machine
+from unmoor.engine.shelf import ReportedLimits
 from unmoor.engine.sites import OF_OFFERINGS, all_sold, all_suiting, offerings_of
 from unmoor.model import names, resources
-from unmoor.model.base import Key
+from unmoor.model.kinds import NODES, PROVISIONERS
+from unmoor.model.snapshot import View
 from unmoor.model.instance import InstanceType, Offering, OfferingName
 from unmoor.model.machine import Machine
 from unmoor.model.provisioner import (
@@ -33,6 +37,7 @@ from unmoor.model.provisioner import (
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.resources import Resources
 
+_NO_POOL_LIMITS = VolumeLimits()
 SHOWN_MAX = 3
 """So many types, or offerings, are named when none of them is to be had."""
 
@@ -56,6 +61,15 @@ class _Future(msgspec.Struct, frozen=True):
     capacity: Resources
 
 
+class _Pool:
+    """A node class with its types. It compares by identity, so it can key what is derived."""
+
+    def __init__(self, pool_class: PoolClass, base: tuple[InstanceType, ...]) -> None:
+        self.pool_class, self.base = pool_class, base
+        self.types = pool_class.resolve(base)
+        self.by_name = {kind.name: kind for kind in self.types}
+
+
 class Ahead:
     """Keeps what it has found out for the last scene, as long as what it follows from is the same.
 
@@ -66,40 +80,79 @@ class Ahead:
         """Start knowing nothing."""
         self._types: tuple[InstanceType, ...] = ()
         self._daemons: tuple[Daemon, ...] = ()
+        self._pools: dict[str, _Pool] = {}
+        self._volume_limits: dict[str, VolumeLimits] = {}
         self._futures: dict[object, _Future | None] = {}
-        self._restocked: dict[str, InstanceType] = {}
-        self._templates: dict[str, tuple[ProvisionerSpec, _Out, Template]] = {}
+        self._restocked: dict[int, tuple[InstanceType, InstanceType]] = {}
+        self._templates: dict[str, tuple[ProvisionerSpec, _Out, _Pool, Template]] = {}
+        self._starting: dict[str, tuple[Place, Place]] = {}
 
-    def look(self, types: Sequence[InstanceType], daemons: tuple[Daemon, ...]) -> None:
-        """Go by what the cloud offers now, and by what DaemonSets ask."""
+    def look(
+        self,
+        view: View,
+        types: Sequence[InstanceType],
+        daemons: tuple[Daemon, ...],
+        reported: ReportedLimits,
+    ) -> None:
+        """Take in the cloud's types, the node classes, DaemonSets and CSINode limits."""
         sold = tuple(types)
         if sold != self._types or daemons != self._daemons:
             self._types, self._daemons = sold, daemons
-            self._futures, self._restocked, self._templates = {}, {}, {}
+            self._pools, self._futures, self._restocked, self._templates = {}, {}, {}, {}
+        pools, limits = self._pools, self._volume_limits
+        self._pools, self._volume_limits = {}, {}
+        for provisioner in view.all(PROVISIONERS).values():
+            name, pool_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
+            pool = pools.get(name)
+            if pool is None or pool.pool_class != pool_class:
+                pool = _Pool(pool_class, self._types)
+                self._restocked = {}
+            self._pools[name] = pool
+            current = node_classes.volume_limits(pool_class, reported.get(name, {}))
+            self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
-    def started_of(self, machines: Iterable[Machine], nodes: Container[Key] = ()) -> list[Started]:
-        """Return what these machines may become. ``nodes``: the keys of all nodes.
+    def with_volume_limits(self, places: tuple[Place, ...]) -> tuple[Place, ...]:
+        """Give starting nodes, which sort last, their pool's limits until they have a CSINode."""
+        before, self._starting = self._starting, {}
+        starting = list(takewhile(lambda place: not place.is_initialized, reversed(places)))
+        for index, place in enumerate(starting):
+            pool = self._pools.get(place.provisioner)
+            kind = pool.by_name.get(place.labels.get(names.INSTANCE_TYPE, "")) if pool else None
+            if kind is None or place.volume_room:
+                continue
+            if limits := self._volume_limits[place.provisioner].for_type(kind):
+                cached = before.get(place.name)
+                if cached is None or cached[0] is not place or cached[1].volume_room != limits:
+                    cached = (place, msgspec.structs.replace(place, volume_room=limits))
+                self._starting[place.name], starting[index] = cached, cached[1]
+        return (*places[: -len(starting)], *reversed(starting)) if self._starting else places
+
+    def started_of(self, view: View, machines: Iterable[Machine]) -> list[Started]:
+        """Return what these machines may become.
 
         Of whose types none is to be had now may become any of them: the cloud may have some again
         when it is asked, and gives it up otherwise. Until then it is a place, lest its pods get
         two.
         """
         before, self._futures = self._futures, {}
-        by_name: dict[str, InstanceType] = {}
         found = []
         for machine in machines:
             spec, labels = machine.spec, machine.metadata.labels
-            same = (spec.requirements, spec.taints, tuple(labels.items()))
+            pool = self._pools.get(machine.provisioner_name)
+            pool_class = node_classes.for_machine(view, machine, pool.pool_class if pool else None)
+            is_shared = pool is not None and pool_class is pool.pool_class
+            own = None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws))
+            same = (spec.requirements, spec.taints, tuple(labels.items()), pool, own)
             if same not in self._futures:
                 if same not in before:
-                    by_name = by_name or {one.name: one for one in self._types}
-                    before[same] = self._in_stock(_future(machine, by_name, self._daemons))
+                    mine = pool if pool and is_shared else _Pool(pool_class, self._types)
+                    before[same] = self._in_stock(_future(machine, mine.by_name, self._daemons))
                 self._futures[same] = before[same]
             future = self._futures[same]
             if future is None:
                 continue
             started = Started(
-                name=site_of_machine(machine.name, is_namesake=machine.key in nodes),
+                name=site_of_machine(machine.name, is_namesake=machine.key in view.all(NODES)),
                 provisioner=machine.provisioner_name,
                 requirements=future.requirements,
                 taints=spec.taints,
@@ -107,6 +160,7 @@ class Ahead:
                 daemons=future.daemons,
                 held=future.held,
                 capacity=future.capacity,
+                volume_limits=self._volume_limits.get(machine.provisioner_name, _NO_POOL_LIMITS),
             )
             found.append(started)
         return found
@@ -115,7 +169,10 @@ class Ahead:
         """As if everything were to be had, where nothing is."""
         if future is None or all_sold(future.types, future.requirements):
             return future
-        types = (self._restocked.setdefault(one.name, _restocked(one)) for one in future.types)
+        types = (
+            self._restocked.setdefault(id(kind), (kind, _restocked(kind)))[1]
+            for kind in future.types
+        )
         return msgspec.structs.replace(future, types=tuple(types))
 
     def templates_of(
@@ -134,10 +191,13 @@ class Ahead:
         for one in provisioners:
             known = before.get(one.name)
             out = _Out(doubts.avoided.get(one.name, {}), doubts.sold_out)
-            if known is None or known[:2] != (one.spec, out):
-                known = (one.spec, out, _template(one, self._types, self._daemons, out))
+            pool = self._pools[one.name]
+            if known is None or known[:3] != (one.spec, out, pool):
+                known = (one.spec, out, pool, _template(one, pool, self._daemons, out))
             self._templates[one.name] = known
-            template = known[2]
+            template = known[3]
+            if template.volume_limits != (volume_limits := self._volume_limits[one.name]):
+                template = msgspec.structs.replace(template, volume_limits=volume_limits)
             if one.limits and template.requirements:  # Without any, it is broken.
                 left = left_by(one, used.get(one.name, {}))
                 template = msgspec.structs.replace(
@@ -189,19 +249,20 @@ def _where_it_lies(
     zone, capacity_type = (labels.get(key).only_value for key in OF_OFFERINGS)
     if zone is None or capacity_type is None:
         return types
+    zone_id = labels.get(names.ZONE_ID).only_value or ""
     if any(
-        (sold.zone, sold.capacity_type) == (zone, capacity_type)
+        (sold.zone, sold.capacity_type) == (zone, capacity_type) and zone_id in {"", sold.zone_id}
         for one in types
         for sold in one.offerings
     ):
         return types
-    there = (Offering(zone=zone, capacity_type=capacity_type),)
+    there = (Offering(zone=zone, capacity_type=capacity_type, zone_id=zone_id),)
     return tuple(msgspec.structs.replace(one, offerings=there) for one in types)
 
 
 def _template(
     provisioner: Provisioner,
-    types: tuple[InstanceType, ...],
+    pool: _Pool,
     daemons: tuple[Daemon, ...],
     out: _Out,
 ) -> Template:
@@ -215,7 +276,16 @@ def _template(
             requirements=Requirements({}),
             problem=f"{errors[0]}{more}",
         )
-    requirements = requirements_of(provisioner)
+    requirements, types = requirements_of(provisioner), pool.types
+    if problem := pool.pool_class.explain_unusable(types, pool.base):
+        return Template(
+            provisioner=provisioner.name,
+            weight=provisioner.weight,
+            requirements=requirements,
+            taints=provisioner.spec.taints,
+            problem=f"provisioner/{provisioner.name}: {problem[0]}; {problem[1]}",
+            remedy=problem[1],
+        )
     suiting = _suiting(types, requirements)
     asked_for = tuple(one.without(out.avoided) for one in suiting) if out.avoided else suiting
     available = all_sold(asked_for, requirements)
@@ -233,6 +303,7 @@ def _template(
         left_out=_left_out(provisioner, requirements, types, available),
         problem="" if available else fault or _none_sold(provisioner, requirements, suiting, out),
         is_in_order=not fault,
+        resolved=pool.by_name,
     )
 
 

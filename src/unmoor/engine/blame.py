@@ -15,7 +15,7 @@ from itertools import combinations
 
 from unmoor.engine.refusal import Constraint, Refusal
 from unmoor.engine.scene import Template
-from unmoor.engine.sites import OF_NO_TYPE, all_suiting, type_label
+from unmoor.engine.sites import OF_NO_TYPE, OFFERING_KEYS, all_suiting, label_values, offering_filter, offering_values, type_label
 from unmoor.engine.wish import Wish
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType
@@ -37,9 +37,9 @@ ALIKE_MAX = 1_000
 
 def is_on_sale(types: Iterable[InstanceType], requirements: Requirements) -> bool:
     """True when there is a type that suits, with an allowed offering, in stock or not."""
-    zone, capacity_type = requirements.get(names.ZONE), requirements.get(names.CAPACITY_TYPE)
+    allows = offering_filter(requirements)
     return any(
-        zone.allows(offering.zone) and capacity_type.allows(offering.capacity_type)
+        allows(*offering_values(offering))
         for one in all_suiting(types, requirements)
         for offering in one.offerings
     )
@@ -58,6 +58,11 @@ def words_of(
     """
     if not types or is_on_sale(types, requirements):
         return ""
+    if names.ZONE_ID in requirements and not _known(names.ZONE_ID, types):
+        return (
+            f"{requirements.get(names.ZONE_ID)} cannot be evaluated, because no subnet or node "
+            f"gives the id of a zone; require {names.ZONE} instead"
+        )
     if unknown := list(_sold_nowhere(requirements, types, defaults)):
         more = len(unknown) - said_max
         return "; ".join(unknown[:said_max]) + (f"; and {more} more" if more > 0 else "")
@@ -134,9 +139,8 @@ def _sold_nowhere(
 
 
 def _known(key: str, types: Iterable[InstanceType]) -> frozenset[str]:
-    if key in {names.ZONE, names.CAPACITY_TYPE}:
-        sold = (offering for one in types for offering in one.offerings)
-        return frozenset(one.zone if key == names.ZONE else one.capacity_type for one in sold)
+    if key in OFFERING_KEYS:
+        return label_values(key, (offering for kind in types for offering in kind.offerings))
     return frozenset(value for one in types if (value := type_label(one, key)) is not None)
 
 

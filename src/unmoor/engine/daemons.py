@@ -67,7 +67,7 @@ class Daemon(msgspec.Struct, frozen=True):
 
         Well-known labels that the requirements do not name may still get any value (spec 9.4).
         """
-        known = names.WELL_KNOWN_LABELS
+        known = names.PROVIDER_LABELS
         return any(requirements.compatible(way, undefined=known) for way in self.ways)
 
 

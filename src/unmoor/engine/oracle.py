@@ -43,6 +43,7 @@ from unmoor.engine.scene import Scene, Template
 from unmoor.engine.selection import Term
 from unmoor.engine.sites import Opened, Standing, types_left, values_of
 from unmoor.engine.turns import in_turn
+from unmoor.engine.volumes import count_by_driver
 from unmoor.engine.wish import Wish, levels_of, wish_of
 from unmoor.model import names, resources
 from unmoor.model.base import Key
@@ -105,7 +106,7 @@ def fit(wish: Wish, company: Company, machine: Opened) -> Fit | Refusals:
 
 
 def _fit(wish: Wish, company: Company, machine: Opened, way: Requirements) -> Fit | Refusals:
-    conflict = machine.requirements.first_incompatibility(way, undefined=names.WELL_KNOWN_LABELS)
+    conflict = machine.requirements.first_incompatibility(way, undefined=names.PROVIDER_LABELS)
     if conflict is not None:
         return (Refusal(Constraint.REQUIREMENTS, conflict.key, str(conflict)),)
     requests = resources.add(machine.requests, wish.requests)
@@ -113,11 +114,36 @@ def _fit(wish: Wish, company: Company, machine: Opened, way: Requirements) -> Fi
     types = types_left(machine.types, wanted, requests)
     if not types:
         return (no_type(machine.types, wanted, requests),)
+    if wish.needs:
+        limits, counts = machine.base.volume_limits, count_by_driver((*machine.needs, *wish.needs))
+        attaching = tuple(kind for kind in types if limits.allows(kind, counts))
+        if not attaching:
+            return _too_many_volumes([limits.for_type(kind) for kind in types], counts)
+        types = attaching
     found: Fit | Refusals = Fit(wanted, types)
     for key in company.keys:
         if isinstance(found, Fit):
             found = _in_a_domain(company, machine, found, key, requests)
     return found
+
+
+def _too_many_volumes(limits: list[dict[str, int]], counts: dict[str, int]) -> Refusals:
+    """Report the drivers that the nearest type is short on. ``limits``: of each type."""
+
+    def excesses(by_driver: dict[str, int]) -> dict[str, int]:
+        over = {name: counts.get(name, 0) - limit for name, limit in sorted(by_driver.items())}
+        return {name: number for name, number in over.items() if number > 0}
+
+    nearest = min(map(excesses, limits), key=lambda over: (sum(over.values()), [*over.items()]))
+    return tuple(
+        Refusal(
+            Constraint.VOLUME_LIMIT,
+            driver,
+            f"a new node attaches {counts[driver] - over} volumes, {over} too many",
+            over,
+        )
+        for driver, over in nearest.items()
+    )
 
 
 def _in_a_domain(
@@ -240,7 +266,7 @@ class Run:
         found: dict[str, frozenset[str]] = {}
         for template in self.scene.templates if keys else ():
             for way in wish.musts if self._may_open(template, wish) else ():
-                if not template.requirements.compatible(way, undefined=names.WELL_KNOWN_LABELS):
+                if not template.requirements.compatible(way, undefined=names.PROVIDER_LABELS):
                     continue
                 wanted = template.requirements.intersection(way)
                 requests = resources.add(template.daemons, wish.requests)

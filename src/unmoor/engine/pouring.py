@@ -246,7 +246,7 @@ def _open_to(
     if judge.own_refusals(wish) or judge.base_refusals(wish, template):
         return
     for way in wish.musts:
-        if not template.requirements.compatible(way, undefined=names.WELL_KNOWN_LABELS):
+        if not template.requirements.compatible(way, undefined=names.PROVIDER_LABELS):
             continue
         wanted = template.requirements.intersection(way)
         for one in all_suiting(template.types, wanted):

@@ -68,6 +68,7 @@ class Choice(msgspec.Struct, frozen=True):
             names.ZONE: self.offering.zone,
             names.CAPACITY_TYPE: self.offering.capacity_type,
             names.HOSTNAME: hostname,
+            **({names.ZONE_ID: self.offering.zone_id} if self.offering.zone_id else {}),
         }
 
 
@@ -99,7 +100,7 @@ def expected_of(types: Iterable[InstanceType], requirements: Requirements) -> Ch
 
 def is_special(one: InstanceType) -> bool:
     """True for bare metal, and for what has devices that somebody may need more."""
-    size = one.labels.get(names.INSTANCE_SIZE, "")
+    size = one.labels.get(names.INSTANCE_SIZE) or one.name.partition(".")[2]
     has_devices = any(one.capacity.get(name) for name in names.DEVICE_RESOURCES)
     return has_devices or size.startswith(METAL)
 

@@ -16,6 +16,7 @@ from types import MappingProxyType
 import msgspec
 
 from unmoor.engine.held import Held
+from unmoor.engine.node_classes import VolumeLimits
 from unmoor.model import resources, taint
 from unmoor.model.base import Key
 from unmoor.model.instance import InstanceType
@@ -158,6 +159,11 @@ class Template(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""
     is_in_order: bool = False
     hold: Hold | None = None
+    remedy: str = ""
+    """Set when the problem is in the node class."""
+    resolved: Mapping[str, InstanceType] = {}
+    """By name, every type as its node class makes it, whatever the requirements."""
+    volume_limits: VolumeLimits = VolumeLimits()
 
     @property
     def machines_max(self) -> int | None:
@@ -189,6 +195,7 @@ class Started(msgspec.Struct, frozen=True, kw_only=True):
     daemons: Resources = {}
     held: tuple[Held, ...] = ()
     capacity: Resources = {}
+    volume_limits: VolumeLimits = VolumeLimits()
 
 
 class Scene(msgspec.Struct, frozen=True, kw_only=True):

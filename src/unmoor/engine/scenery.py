@@ -24,6 +24,7 @@ from unmoor.model.kinds import (
     CSI_NODES,
     DAEMON_SETS,
     MACHINES,
+    NODE_TEMPLATES,
     NODES,
     PODS,
     PROVISIONERS,
@@ -38,6 +39,7 @@ MADE_OF = (
     CSI_NODES.kind,
     DAEMON_SETS.kind,
     PROVISIONERS.kind,
+    NODE_TEMPLATES.kind,
 )
 """The kinds that a scene is made of."""
 
@@ -105,10 +107,10 @@ class Scenery:
             asking.follow(last[0], view, news.left, news.come)
             shelf.follow(roll.sources, news.places, asking.all)
         begun = [one for _, one in sorted(roll.begun.items()) if one.name not in gone]
-        ahead.look(types, asking.all)
-        started = ahead.started_of(begun, view.all(NODES))
+        ahead.look(view, types, asking.all, shelf.volume_limits())
+        started = ahead.started_of(view, begun)
         lost = [one for one in roll.lost.values() if one.name not in gone]
-        places = shelf.places(gone)
+        places = ahead.with_volume_limits(shelf.places(gone))
         provisioners = [one for one in view.sorted(PROVISIONERS) if not one.is_deleting]
         used = _used(
             frozenset(one.name for one in provisioners if one.limits),

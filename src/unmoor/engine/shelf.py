@@ -8,11 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from unmoor.engine.daemons import Daemon
+from unmoor.engine.node_classes import lowest_volume_limits
 from unmoor.engine.places import Made, Sources, made_of
 from unmoor.engine.roll import PlaceKey
 from unmoor.engine.scene import Place
-from unmoor.model import resources
+from unmoor.model import names, resources
 from unmoor.model.resources import Resources
+
+ReportedLimits = dict[str, dict[str, dict[str, int]]]
+"""Volume limits by provisioner, instance type and CSI driver."""
 
 
 class Shelf:
@@ -29,10 +33,11 @@ class Shelf:
         """Which of the places is whose; empty while they have to be sorted anew."""
         self._places: list[Place] = []
         self._capacity: Mapping[str, Resources] | None = None
+        self._volume_limits: ReportedLimits | None = None
 
     def renew(self, sources: Mapping[PlaceKey, Sources], daemons: tuple[Daemon, ...]) -> None:
         """Have a place of each of these, and no other."""
-        self._at, self._capacity = {}, None
+        self._at, self._capacity, self._volume_limits = {}, None, None
         known = self.made if daemons == self._daemons else {}
         self.made = {key: known[key] for key in sources if key in known}
         self._daemons = daemons
@@ -56,7 +61,7 @@ class Shelf:
             if found is None:
                 if before is not None:
                     del self.made[key]
-                    self._at, self._capacity = {}, None
+                    self._at, self._capacity, self._volume_limits = {}, None, None
             elif before is None or before.sources != found:
                 made = self.made[key] = made_of(found, self._daemons, before)
                 self._put(key, None if before is None else before.place, made.place)
@@ -69,6 +74,21 @@ class Shelf:
             self._places[self._at[key]] = place
         if before is None or _counted(before) != _counted(place):
             self._capacity = None
+        if before is None or _attaching(before) != _attaching(place):
+            self._volume_limits = None
+
+    def volume_limits(self) -> ReportedLimits:
+        """Return the lowest limits that CSINodes report."""
+        if self._volume_limits is None:
+            by_pool: dict[str, list[tuple[str, dict[str, int]]]] = {}
+            for made in self.made.values():
+                if made.place.volume_room:
+                    pool, kind, by_driver = _attaching(made.place)
+                    by_pool.setdefault(pool, []).append((kind, by_driver))
+            self._volume_limits = {
+                pool: lowest_volume_limits(nodes) for pool, nodes in by_pool.items()
+            }
+        return self._volume_limits
 
     def places(self, without: frozenset[str]) -> tuple[Place, ...]:
         """Return all places in their order; ``without``: names of nodes and machines that go."""
@@ -89,6 +109,10 @@ class Shelf:
         if self._capacity is None:
             self._capacity = _sums(self.places(without))
         return self._capacity
+
+
+def _attaching(place: Place) -> tuple[str, str, dict[str, int]]:
+    return (place.provisioner, place.labels.get(names.INSTANCE_TYPE, ""), place.volume_room)
 
 
 def _counted(place: Place) -> tuple[str, Resources]:

@@ -9,7 +9,7 @@ Must not: decide whether a pod may be put there.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property
 
 import msgspec
@@ -32,6 +32,8 @@ from unmoor.model.snapshot import View
 
 OF_OFFERINGS = (names.ZONE, names.CAPACITY_TYPE)
 """Labels of a machine that its type leaves open."""
+OFFERING_KEYS = (*OF_OFFERINGS, names.ZONE_ID)
+"""Every label that follows from the offering, in the order of :func:`offering_values`."""
 OF_NO_TYPE = frozenset((names.PROVISIONER_NAME, names.HOSTNAME))
 """Labels that no type has and every type may get."""
 
@@ -212,6 +214,7 @@ class Opened:
         self.is_started = isinstance(base, Started)
         self.pods: list[Pod] = []
         self.held: list[Held] = list(base.held)
+        self.needs: tuple[volumes.Need, ...] = ()
 
     def domains(self, key: str) -> frozenset[str]:
         """Return the domains of the label ``key`` that it may still lie in."""
@@ -223,6 +226,7 @@ class Opened:
         """Promise room to a pod, for which the machine is narrowed down."""
         self.pods.append(wish.pod)
         self.held += wish.held
+        self.needs += wish.needs
         self.requests = resources.add(self.requests, wish.requests)
         self.requirements = narrowed
         self.types = types
@@ -237,10 +241,9 @@ def values_of(
     value that is given to it, if any.
     """
     wanted = requirements.get(key)
-    if key in OF_OFFERINGS:
+    if key in OFFERING_KEYS:
         sold = (offering for one in types for offering in offerings_of(one, requirements))
-        found = {one.zone if key == names.ZONE else one.capacity_type for one in sold}
-        return frozenset(found)
+        return label_values(key, sold)
     of_types = {label for one in types if (label := type_label(one, key)) is not None}
     if of_types:
         return frozenset(value for value in of_types if wanted.allows(value))
@@ -257,7 +260,7 @@ def listed_values(wanted: Requirement) -> frozenset[str]:
 
 def given_value(wanted: Requirement) -> str:
     """The first allowed value of a label that is the user's own; "" when it may be absent."""
-    is_users = wanted.key not in names.WELL_KNOWN_LABELS
+    is_users = wanted.key not in names.PROVIDER_LABELS
     if not is_users or wanted.may_be_absent or names.restricted_label_problem(wanted.key):
         return ""
     if not wanted.is_complement:
@@ -281,14 +284,38 @@ def type_label(one: InstanceType, key: str) -> str | None:
 
 def offerings_of(one: InstanceType, requirements: Requirements) -> tuple[Offering, ...]:
     """Return the offerings of a type that the requirements allow and that are to be had."""
-    zone, capacity_type = (requirements.get(key) for key in OF_OFFERINGS)
+    allows = offering_filter(requirements)
     return tuple(
         offering
         for offering in one.offerings
-        if offering.is_available
-        and zone.allows(offering.zone)
-        and capacity_type.allows(offering.capacity_type)
+        if offering.is_available and allows(offering.zone, offering.capacity_type, offering.zone_id)
     )
+
+
+def offering_values(offering: Offering) -> tuple[str, str, str]:
+    """Return the values of OFFERING_KEYS; an unknown zone id is ""."""
+    return (offering.zone, offering.capacity_type, offering.zone_id)
+
+
+def label_values(key: str, offerings: Iterable[Offering]) -> frozenset[str]:
+    """Return the known values that one of OFFERING_KEYS has among these offerings."""
+    index = OFFERING_KEYS.index(key)
+    return frozenset(offering_values(offering)[index] for offering in offerings) - {""}
+
+
+def offering_filter(requirements: Requirements) -> Callable[[str, str, str], bool]:
+    """Return a test of :func:`offering_values`. An unknown zone id meets no requirement on it."""
+    zones, capacity_types = (requirements.get(key) for key in OF_OFFERINGS)
+    zone_ids = requirements.by_key.get(names.ZONE_ID)
+
+    def allows(zone: str, capacity_type: str, zone_id: str) -> bool:
+        return (
+            zones.allows(zone)
+            and capacity_types.allows(capacity_type)
+            and (zone_ids is None or (bool(zone_id) and zone_ids.allows(zone_id)))
+        )
+
+    return allows
 
 
 def suits(one: InstanceType, requirements: Requirements) -> bool:
@@ -305,7 +332,7 @@ def all_suiting(
     """Return the types that :func:`suits`; each value of a label is looked at once."""
     left = tuple(types)
     for wanted in requirements:
-        if wanted.key not in OF_OFFERINGS and wanted.key not in OF_NO_TYPE:
+        if wanted.key not in OFFERING_KEYS and wanted.key not in OF_NO_TYPE:
             labels = [type_label(one, wanted.key) for one in left]
             agreed = {label: _agrees_with(wanted, label) for label in dict.fromkeys(labels)}
             left = tuple(one for one, label in zip(left, labels, strict=True) if agreed[label])
@@ -314,18 +341,17 @@ def all_suiting(
 
 def all_sold(types: Iterable[InstanceType], requirements: Requirements) -> tuple[InstanceType, ...]:
     """Return the types with :func:`offerings_of`; each zone and capacity type is looked at once."""
-    zone, capacity_type = (requirements.get(key) for key in OF_OFFERINGS)
-    allowed: dict[tuple[str, str], bool] = {}
+    allows = offering_filter(requirements)
+    allowed: dict[tuple[str, str, str], bool] = {}
     left = []
     for one in types:
         for each in one.offerings:
             if not each.is_available:
                 continue
-            at = (each.zone, each.capacity_type)
+            at = (each.zone, each.capacity_type, each.zone_id)
             is_allowed = allowed.get(at)
             if is_allowed is None:
-                is_allowed = zone.allows(at[0]) and capacity_type.allows(at[1])
-                allowed[at] = is_allowed
+                is_allowed = allowed[at] = allows(*at)
             if is_allowed:
                 left.append(one)
                 break
@@ -334,13 +360,13 @@ def all_sold(types: Iterable[InstanceType], requirements: Requirements) -> tuple
 
 def _agrees(one: InstanceType, wanted: Requirement) -> bool:
     key = wanted.key
-    if key in OF_OFFERINGS or key in OF_NO_TYPE:
+    if key in OFFERING_KEYS or key in OF_NO_TYPE:
         return True
     return _agrees_with(wanted, type_label(one, key))
 
 
 def _agrees_with(wanted: Requirement, label: str | None) -> bool:
-    return (label is None and wanted.key not in names.WELL_KNOWN_LABELS) or wanted.allows(label)
+    return (label is None and wanted.key not in names.PROVIDER_LABELS) or wanted.allows(label)
 
 
 def types_left(

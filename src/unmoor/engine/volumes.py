@@ -15,6 +15,7 @@ somebody has bound the claim: which of the volumes it would get, nobody can prom
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import msgspec
@@ -103,6 +104,11 @@ def attached_on(node: str, pods: Iterable[Pod], view: View) -> dict[str, set[str
         if handle not in there:
             there.add(left_behind(handle))
     return found
+
+
+def count_by_driver(needs: Iterable[Need]) -> dict[str, int]:
+    """Count the volumes that these claims attach, by CSI driver; a shared volume counts once."""
+    return Counter(driver for driver, _ in {(need.driver, need.handle) for need in needs} if driver)
 
 
 def left_behind(handle: str) -> str:

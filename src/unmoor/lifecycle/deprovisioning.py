@@ -75,7 +75,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     asks = on_sale.asked(view, moment) if found.is_simulated else ()
     said: tuple[AnyEffect, ...] = (*asks, *told)
     # 001:15: an earlier method that waits for the cloud's first answer is not overtaken.
-    is_early = bool(asks) and stock.types_of(view) is None
+    is_early = bool(asks) and (stock.types_of(view) is None or on_sale.is_discovery_pending(view))
     if command is not None and not is_early:
         seen = observed.told(command) if found.is_observed else ()
         said = (commit(view, command, moment), *seen, *said)

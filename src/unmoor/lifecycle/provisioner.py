@@ -21,7 +21,8 @@ from typing import Any
 
 import msgspec
 
-from unmoor.engine import blame
+from unmoor.engine import blame, node_classes
+from unmoor.engine.node_classes import PoolClass
 from unmoor.engine.limits import left_by
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.effects import (
@@ -55,6 +56,7 @@ TOLD_MAX = 10
 """So many errors of one provisioner are told; the last line says how many more there are."""
 SHOWN_MAX = 3
 """So many of them stand in its condition."""
+NODE_CLASS_NOT_READY = "NodeClassNotReady"
 NOTHING_ON_SALE = "NothingOnSale"
 """The reason in the condition, and of the event, where no instance type meets the requirements."""
 GAUGES = ("provisioner_limit", "provisioner_usage", "provisioner_usage_pct")
@@ -76,6 +78,8 @@ class Sought(msgspec.Struct, frozen=True):
     defaults: frozenset[str]
     types: tuple[InstanceType, ...]
     words: str
+    pool_class: PoolClass
+    reason: str
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -110,15 +114,17 @@ def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step
     sought = _sought(view, provisioner, memory) if not errors else None
     unmet = sought.words if sought is not None else ""
     wanted = standing_of(view, provisioner, errors, usage)
+    reason = sought.reason if sought is not None else ""
     if unmet:
-        active = conditions.false(ACTIVE, NOTHING_ON_SALE, unmet)
+        active = conditions.false(ACTIVE, reason, unmet)
         wanted = msgspec.structs.replace(wanted, active=active)
     writes, settled, wake_at = _written(view, provisioner, wanted, memory, moment, usage)
     # What cannot be read there keeps nodes from going, and is no reason to make none.
     verdicts = _verdicts(provisioner, (*errors, *written.mistakes(provisioner)))
     if unmet:
         words = f"provisioner/{key}: {unmet}"
-        verdicts += (_told(provisioner, words, {"field": "spec.requirements"}, NOTHING_ON_SALE),)
+        field = "spec.requirements" if reason == NOTHING_ON_SALE else "spec.providerRef"
+        verdicts += (_told(provisioner, words, {"field": field}, reason),)
     events, told = once(view, say_all(verdicts), memory.told if memory else {}, moment)
     if sought is None and not errors:
         retry_s = view.settings.cadence.pending_pod_retry_s
@@ -140,16 +146,22 @@ def _sought(view: View, provisioner: Provisioner, memory: Memory | None) -> Soug
     if sold is None or sold.result is None:
         return None
     requirements, defaults = requirements_of(provisioner), frozenset(provisioner.defaults)
+    pool_class = node_classes.for_provisioner(view, provisioner)
     before = memory.sought if memory is not None else None
     if (
         before is not None
         and before.types is sold.result
+        and before.pool_class == pool_class
         and (before.requirements, before.defaults) == (requirements, defaults)
     ):
         return before
-    why = blame.words_of(requirements, sold.result, defaults)
-    words = f"spec.requirements: {why}" if why else ""
-    return Sought(requirements, defaults, sold.result, words)
+    types = pool_class.resolve(sold.result)
+    if problem := pool_class.explain_unusable(types, sold.result):
+        words, reason = "; ".join(problem), NODE_CLASS_NOT_READY
+    else:
+        why = blame.words_of(requirements, types, defaults)
+        words, reason = why and f"spec.requirements: {why}", NOTHING_ON_SALE
+    return Sought(requirements, defaults, sold.result, words, pool_class, reason)
 
 
 # ---------------------------------------------------------------------------------------- standing

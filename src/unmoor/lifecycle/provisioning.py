@@ -23,7 +23,7 @@ from unmoor.engine.plan import NewMachine, Plan
 from unmoor.engine.scene import Scene, machine_of_site
 from unmoor.engine.scenery import Scenery
 from unmoor.engine.solving import Solver
-from unmoor.lifecycle import doubtful, new_machine, refusals
+from unmoor.lifecycle import doubtful, new_machine, on_sale, refusals
 from unmoor.lifecycle import provisioning_report as report
 from unmoor.lifecycle.effects import AnyEffect, Create, Fact, Nominate, Observe, say_all
 from unmoor.lifecycle.provisioning_report import Made, Result, Told
@@ -135,6 +135,9 @@ def _look(view: View, wanting: Wanting, batch: Memory, moment: Moment) -> Step[M
         known = Step(effects=asks, memory=batch, verdicts=wanting.verdicts)
         return known if sold is None else join(known, _unknown(view, wanting, sold))
     assert sold.result is not None
+    asks += on_sale.discoveries_due(view, moment)
+    if on_sale.is_discovery_pending(view):
+        return Step(effects=asks, memory=batch, verdicts=wanting.verdicts)
     step = _plan(view, wanting, sold.result, batch, moment)
     return msgspec.structs.replace(step, effects=(*asks, *step.effects))
 
@@ -289,7 +292,7 @@ class Order:
         self._names: dict[str, str] = {}
         self._taken: set[str] = set()
         self._made: dict[str, Made] = {}
-        self._sold = stock.by_name(view)
+        self._sold = {template.provisioner: template.resolved for template in scene.templates}
         pods = {pod.key: pod for pod in wanting.pods}
         for planned in plan.machines:
             if len(self.creates) < CREATED_MAX:
@@ -303,7 +306,8 @@ class Order:
         name = new_machine.name_for(view, provisioner.name, opener, self._taken)
         self._taken.add(name)
         self._names[planned.name] = name
-        self.creates.append(new_machine.create(view, provisioner, planned, name, self._sold))
+        sold = self._sold[provisioner.name]
+        self.creates.append(new_machine.create(view, provisioner, planned, name, sold))
         made, pods = self._made.get(provisioner.name, Made()), planned.pods
         self._made[provisioner.name] = Made(
             made.machines + 1,

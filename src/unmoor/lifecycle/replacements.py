@@ -167,7 +167,6 @@ def missing_of(view: View, machine: Machine) -> str:
 def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Step[Any]:
     """Make those that were not made yet; the same name again is the same machine."""
     effects: list[AnyEffect] = []
-    sold = stock.by_name(view)
     purpose = Purpose(
         reason=command.action, command=command.name, replaced=replaced_types(view, command)
     )
@@ -180,7 +179,7 @@ def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Ste
                 provisioner,
                 planned,
                 one.name,
-                sold,
+                stock.for_pool(view, one.provisioner),
                 purpose,
             )
         )

@@ -99,21 +99,39 @@ class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):
     """kubeReserved counts the pods that have addresses, not those that maxPods allows."""
     has_pods_per_core: bool = True
     has_eviction_soft: bool = True
+    ephemeral_device: str = "/dev/xvda"
+    """The block device that backs ephemeral storage."""
+    disk_bytes: int = DISK_BYTES
+    default_volumes: int = 1
 
 
 _AL2_LIKE = AmiFamily()
-_WINDOWS = AmiFamily(limits_pods_by_addresses=False, reserves_memory_by_addresses=False)
+_WINDOWS = AmiFamily(
+    limits_pods_by_addresses=False,
+    reserves_memory_by_addresses=False,
+    ephemeral_device="/dev/sda1",
+    disk_bytes=50 * GIB,
+)
 AMI_FAMILIES: Mapping[str, AmiFamily] = {
     "AL2": _AL2_LIKE,
     "AL2023": AmiFamily(reserves_memory_by_addresses=False),
     "Bottlerocket": AmiFamily(
-        reserves_memory_by_addresses=False, has_pods_per_core=False, has_eviction_soft=False
+        reserves_memory_by_addresses=False,
+        has_pods_per_core=False,
+        has_eviction_soft=False,
+        ephemeral_device="/dev/xvdb",
+        default_volumes=2,
     ),
-    "Ubuntu": _AL2_LIKE,
+    "Ubuntu": AmiFamily(ephemeral_device="/dev/sda1"),
     "Windows2019": _WINDOWS,
     "Windows2022": _WINDOWS,
     "Custom": _AL2_LIKE,
 }
+
+
+def family_named(name: str) -> AmiFamily:
+    """Return an AMI family; an unknown name means the default family."""
+    return AMI_FAMILIES.get(name, _AL2_LIKE)
 
 
 class Amounts(msgspec.Struct, frozen=True):
@@ -134,55 +152,67 @@ def amounts(
 
     An unknown AMI family is taken for the default one.
     """
-    family = AMI_FAMILIES.get(ami_family, _AL2_LIKE)
-    addressed = sheet.network.pods(settings.reserved_enis)
-    capacity = {
-        CPU: sheet.vcpus * 1000,
-        MEMORY: _memory_mib(sheet, settings.vm_memory_overhead_percent) * MIB,
-        PODS: _pods(sheet, addressed, kubelet, settings, family),
-        EPHEMERAL_STORAGE: sheet.disk_bytes,
-        **sheet.devices,
-    }
-    counted = addressed if family.reserves_memory_by_addresses else capacity[PODS]
-    kube = _kube_reserved(sheet.vcpus, counted) | _given(kubelet.kube_reserved)
-    taken = resources.add(
-        kube, _given(kubelet.system_reserved), _eviction(capacity, kubelet, family)
-    )
-    left = {name: max(most - taken.get(name, 0), 0) for name, most in capacity.items()}
-    return Amounts(capacity, left)
+    return CapacityModel(kubelet, settings, ami_family).amounts(sheet, sheet.disk_bytes)
 
 
-def _memory_mib(sheet: DataSheet, overhead_share: float) -> int:
-    """What the machine's own system sees. The share counts exactly: 7.5 % of 8000 is 600."""
-    has = sheet.memory_mib - (ARM64_KEEPS_MIB if sheet.arch == "arm64" else 0)
-    share = Fraction(str(overhead_share)) if isfinite(overhead_share) else Fraction(0)
-    return max(has - ceil(has * max(share, Fraction(0))), 0)
+class CapacityModel:
+    """One configuration, parsed once and applied to many instance types."""
 
+    def __init__(
+        self, kubelet: KubeletConfiguration, settings: AWSSettings, ami_family: str
+    ) -> None:
+        """Parse the reservations and eviction thresholds."""
+        self._kubelet, self._settings, self._family = kubelet, settings, family_named(ami_family)
+        self._kube_reserved = _given(kubelet.kube_reserved)
+        self._system_reserved = _given(kubelet.system_reserved)
+        share = settings.vm_memory_overhead_percent
+        self._overhead = Fraction(str(share)) if isfinite(share) and share > 0 else Fraction(0)
+        self._evictions: dict[tuple[int, int], dict[str, int]] = {}
 
-def _pods(
-    sheet: DataSheet,
-    addressed: int,
-    kubelet: KubeletConfiguration,
-    settings: AWSSettings,
-    family: AmiFamily,
-) -> int:
-    if kubelet.max_pods is not None and kubelet.max_pods >= 0:
-        most = kubelet.max_pods
-    elif settings.enable_eni_limited_pod_density and family.limits_pods_by_addresses:
-        most = addressed
-    else:
-        most = PODS_WITHOUT_DENSITY
-    per_core = kubelet.pods_per_core or 0  # to the kubelet, 0 is no limit
-    if per_core > 0 and family.has_pods_per_core:
-        most = min(most, per_core * sheet.vcpus)
-    return min(most, resources.AMOUNT_LIMIT)
+    def amounts(self, sheet: DataSheet, disk_bytes: int) -> Amounts:
+        """Return capacity and allocatable of a type with this much ephemeral storage."""
+        family, addressed = self._family, sheet.network.pods(self._settings.reserved_enis)
+        is_eni_limited = (
+            self._settings.enable_eni_limited_pod_density and family.limits_pods_by_addresses
+        )
+        pods = self.limit_pods(addressed if is_eni_limited else PODS_WITHOUT_DENSITY, sheet.vcpus)
+        capacity = {
+            CPU: sheet.vcpus * 1000,
+            MEMORY: self._memory_mib(sheet) * MIB,
+            PODS: pods,
+            EPHEMERAL_STORAGE: disk_bytes,
+            **sheet.devices,
+        }
+        sizes = (capacity[MEMORY], disk_bytes)
+        if sizes not in self._evictions:
+            self._evictions[sizes] = _eviction(capacity, self._kubelet, family)
+        counted = addressed if family.reserves_memory_by_addresses else pods
+        kube = _kube_reserved(sheet.vcpus, counted) | self._kube_reserved
+        taken = resources.add(kube, self._system_reserved, self._evictions[sizes])
+        left = {name: max(most - taken.get(name, 0), 0) for name, most in capacity.items()}
+        return Amounts(capacity, left)
+
+    def limit_pods(self, default: int, vcpus: int) -> int:
+        """Apply ``maxPods`` and ``podsPerCore`` to a type's default number of pods."""
+        max_pods = self._kubelet.max_pods
+        pods = max_pods if max_pods is not None and max_pods >= 0 else default
+        per_core = self._kubelet.pods_per_core or 0  # to the kubelet, 0 is no limit
+        if per_core > 0 and self._family.has_pods_per_core:
+            pods = min(pods, per_core * vcpus)
+        return min(pods, resources.AMOUNT_LIMIT)
+
+    def _memory_mib(self, sheet: DataSheet) -> int:
+        """The memory that the OS sees. The share is exact: 7.5 % of 8000 is 600."""
+        total = sheet.memory_mib - (ARM64_KEEPS_MIB if sheet.arch == "arm64" else 0)
+        numerator, denominator = self._overhead.as_integer_ratio()
+        return max(total * (denominator - numerator) // denominator, 0) if total > 0 else 0
 
 
 def _kube_reserved(cores: int, pods: int) -> dict[str, int]:
     beyond = max(cores - len(CPU_RESERVED_MICRO), 0)
     micro = sum(CPU_RESERVED_MICRO[:cores]) + beyond * CPU_RESERVED_BEYOND_MICRO
     return {
-        CPU: ceil(Fraction(micro, 1000)),
+        CPU: -(-micro // 1000),
         MEMORY: (MEMORY_RESERVED_MIB + MEMORY_RESERVED_PER_POD_MIB * pods) * MIB,
         EPHEMERAL_STORAGE: DISK_RESERVED_BYTES,
     }

@@ -13,8 +13,9 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.model import resources
+from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.ec2_capacity import DataSheet
-from unmoor.model.names import CAPACITY_TYPE, INSTANCE_TYPE, SPOT, ZONE
+from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, capacity_type_in
 from unmoor.model.node_class import NodeClass
 from unmoor.model.resources import Resources
 from unmoor.model.selection import Wish
@@ -102,6 +103,8 @@ class Offering(msgspec.Struct, frozen=True, kw_only=True):
     capacity_type: str
     price_usd_per_h: float | None = None
     is_available: bool = True
+    zone_id: str = ""
+    """The account-independent name of the zone, "" when it is unknown."""
 
     def __post_init__(self) -> None:
         """Whatever a cloud says, prices can be compared, added up and said."""
@@ -164,7 +167,7 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
 def price_at(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> float | None:
     """Return USD per hour of the offering that these labels name, to be had or not."""
     sold = types.get(labels.get(INSTANCE_TYPE, ""))
-    where = (labels.get(ZONE), labels.get(CAPACITY_TYPE))
+    where = (labels.get(ZONE), capacity_type_in(labels))
     for one in sold.offerings if sold is not None else ():
         if (one.zone, one.capacity_type) == where:
             return one.price_usd_per_h
@@ -187,5 +190,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     template: Wish | None = None
     """The selectors of its node template: image, subnet and security groups follow from them."""
     node_class: NodeClass = NodeClass()
+    settings: AWSSettings = AWSSettings()
+    """The settings that the node was planned with."""
     taints: tuple[Taint, ...] = ()
     """Taints and startup taints that the node registers with."""

@@ -28,6 +28,7 @@ REGION = "topology.kubernetes.io/region"
 INSTANCE_TYPE = "node.kubernetes.io/instance-type"
 ARCH = "kubernetes.io/arch"
 OS = "kubernetes.io/os"
+WINDOWS = "windows"
 HOSTNAME = "kubernetes.io/hostname"
 WINDOWS_BUILD = "node.kubernetes.io/windows-build"
 EXCLUDE_FROM_LOAD_BALANCERS = "node.kubernetes.io/exclude-from-external-load-balancers"
@@ -116,6 +117,8 @@ MIN_VALUES = "converted.unmoor.dev/min-values"
 """On a Provisioner: the ``minValues`` of its requirements, as ``key=number,key=number``."""
 MAX_NODES = "converted.unmoor.dev/max-nodes"
 """On a Provisioner: ``limits.nodes``."""
+NODE_CLASS = "converted.unmoor.dev/node-class"
+"""On a Provisioner: ``node_class.Imported`` as JSON."""
 MIN_NODES = "converted.unmoor.dev/min-nodes"
 """On a Provisioner, and in a dump on its nodes: the minimum size of the node group."""
 
@@ -208,6 +211,26 @@ INSTANCE_SIZE = "karpenter.k8s.aws/instance-size"
 INSTANCE_CPU = "karpenter.k8s.aws/instance-cpu"
 INSTANCE_MEMORY = "karpenter.k8s.aws/instance-memory"
 
+AUTO_MODE_GROUP = "eks.amazonaws.com"
+AUTO_MODE_LABEL_PREFIX = f"{AUTO_MODE_GROUP}/instance-"
+"""EKS Auto Mode puts the instance labels under this prefix."""
+COMPUTE_TYPE = f"{AUTO_MODE_GROUP}/compute-type"
+AUTO_MODE = "auto"
+ZONE_ID = "topology.k8s.aws/zone-id"
+SPOT_LABELS = {
+    "eks.amazonaws.com/capacityType": "SPOT",
+    "cloud.google.com/gke-spot": "true",
+    "cloud.google.com/gke-preemptible": "true",
+    "kubernetes.azure.com/scalesetpriority": "spot",
+    "node-role.kubernetes.io/spot-worker": "true",
+    "node.kubernetes.io/lifecycle": "spot",
+}
+"""How node groups mark their spot nodes."""
+
+EBS_DRIVER = "ebs.csi.aws.com"
+AUTO_MODE_EBS_DRIVER = "ebs.csi.eks.amazonaws.com"
+POD_ENI = "vpc.amazonaws.com/pod-eni"
+PRIVATE_IPV4_ADDRESS = "vpc.amazonaws.com/PrivateIPv4Address"
 GPU = "nvidia.com/gpu"
 NEURON = "aws.amazon.com/neuron"
 DEVICE_RESOURCES = (GPU, "amd.com/gpu", NEURON, "habana.ai/gaudi")
@@ -217,6 +240,12 @@ WELL_KNOWN_LABELS: frozenset[str] = frozenset(
     (PROVISIONER_NAME, ZONE, REGION, INSTANCE_TYPE, ARCH, OS, CAPACITY_TYPE, WINDOWS_BUILD)
 ) | frozenset(INSTANCE_LABEL_PREFIX + name for name in _AWS_INSTANCE_LABELS)
 """Keys that requirements may use although their domains are restricted (spec 1.6)."""
+
+PROVIDER_LABELS: frozenset[str] = WELL_KNOWN_LABELS | {
+    ZONE_ID,
+    *(AUTO_MODE_LABEL_PREFIX + name for name in _AWS_INSTANCE_LABELS),
+}
+"""Keys whose value follows from a new node's type and offering, so a pool cannot choose it."""
 
 LABEL_ALIASES: Mapping[str, str] = {
     "failure-domain.beta.kubernetes.io/zone": ZONE,
@@ -256,6 +285,13 @@ def normalised(key: str) -> str:
 def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels also under their older names, as kubelet, cloud and CSI driver set them."""
     return {**labels, **{old: labels[new] for old, new in LABEL_ALIASES.items() if new in labels}}
+
+
+def capacity_type_in(labels: Mapping[str, str]) -> str:
+    """Return a node's capacity type, also when it belongs to a node group and lacks our label."""
+    if CAPACITY_TYPE in labels:
+        return labels[CAPACITY_TYPE]
+    return ON_DEMAND if labels.items().isdisjoint(SPOT_LABELS.items()) else SPOT
 
 
 def domain_of(key: str) -> str:

@@ -1,21 +1,61 @@
 """How the nodes of a pool are built, independent of the API version that described it.
 
-An AWSNodeTemplate with the pool's kubelet configuration converts to a NodeClass, and so does an
-EC2NodeClass.
+An AWSNodeTemplate with the pool's kubelet configuration converts to a NodeClass. So does an
+EC2NodeClass: it becomes an AWSNodeTemplate plus an ``Imported`` with the fields that one lacks.
 """
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 import msgspec
 
+from unmoor.model import names
+from unmoor.model.base import ObjectMeta
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.node_template import (
+    CUSTOM_AMI_FAMILY,
     DEFAULT_AMI_FAMILY,
     AWSNodeTemplate,
+    AWSNodeTemplateSpec,
     BlockDeviceMapping,
     MetadataOptions,
 )
-from unmoor.model.selection import Wish, wish_of
+from unmoor.model.provisioner import Provisioner
+from unmoor.model.selection import Selection, Wish, wish_of
+
+RAID0 = "RAID0"
+"""The instance store policy that gives pods the local NVMe disks."""
+WINDOWS_BUILDS = {
+    "Windows2019": "10.0.17763",
+    "Windows2022": "10.0.20348",
+    "Windows2025": "10.0.26100",
+}
+
+
+class Imported(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"):
+    """What a plan's input says about a pool's new nodes beyond its node template.
+
+    It is stored as JSON in an annotation of the in-memory Provisioner, so a replay sees it too.
+    """
+
+    problem: str = ""
+    """Why the node class launches nothing."""
+    is_trusted: bool = False
+    """The node template is converted or was not read, so it is neither required nor validated."""
+    selection: Selection | None = None
+    """Subnets and images as of the input; they take the place of discovery."""
+    instance_store_policy: str = ""
+    root_device: str = ""
+    disk_bytes: int = 0
+    """Ephemeral storage when no block device mapping has a size; 0: the family's default."""
+    windows_build: str = ""
+    is_auto_mode: bool = False
+    has_pod_eni: bool = False
+    allocatable: dict[str, dict[str, int]] = {}
+    """By instance type, as the pool's own nodes report it."""
+    sizing: str = ""
+    """``NodeClass.sizing`` when ``allocatable`` was measured."""
 
 
 class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,10 +78,24 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
     detailed_monitoring: bool = False
     context: str = ""
     launch_template: str = ""
+    is_windows: bool = False
+    imported: Imported = Imported()
 
     def __repr__(self) -> str:
         """Show the name only: user data often holds credentials."""
         return f"NodeClass({self.name!r})"
+
+    @property
+    def sizing(self) -> str:
+        """The settings that decide a node's allocatable resources, as comparable text."""
+        kubelet = self.kubelet
+        settings = (
+            (self.ami_family, self.instance_store_policy, self.block_device_mappings),
+            (kubelet.max_pods, kubelet.pods_per_core),
+            (kubelet.kube_reserved, kubelet.system_reserved),
+            (kubelet.eviction_hard, kubelet.eviction_soft),
+        )
+        return msgspec.json.encode(settings, order="sorted").decode()
 
 
 def from_template(
@@ -65,4 +119,49 @@ def from_template(
         detailed_monitoring=bool(spec.detailed_monitoring),
         context=spec.context or "",
         launch_template=spec.launch_template or "",
+        is_windows=template.ami_family in WINDOWS_BUILDS,
     )
+
+
+def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None) -> NodeClass:
+    """Convert a Provisioner with its referenced or inline node template.
+
+    When the AMI family does not name the operating system, the pool's requirements do.
+    """
+    node_class = from_template(template, provisioner.spec.kubelet_configuration)
+    imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))
+    is_os_open = template is None or node_class.launch_template
+    is_os_open = is_os_open or node_class.ami_family == CUSTOM_AMI_FAMILY
+    return msgspec.structs.replace(
+        node_class,
+        instance_store_policy=imported.instance_store_policy,
+        is_windows=_requires_windows(provisioner) if is_os_open else node_class.is_windows,
+        imported=imported,
+    )
+
+
+def inline_template(provisioner: Provisioner) -> AWSNodeTemplate | None:
+    """Return ``spec.provider`` as a template named after the pool; None if absent or malformed."""
+    if provisioner.spec.provider is None:
+        return None
+    try:
+        spec = msgspec.convert(provisioner.spec.provider, AWSNodeTemplateSpec)
+    except msgspec.ValidationError:
+        return None
+    return AWSNodeTemplate(metadata=ObjectMeta(name=provisioner.name), spec=spec)
+
+
+def _requires_windows(provisioner: Provisioner) -> bool:
+    return provisioner.spec.labels.get(names.OS) == names.WINDOWS or any(
+        (names.normalised(wanted.key), wanted.operator, wanted.values)
+        == (names.OS, "In", (names.WINDOWS,))
+        for wanted in provisioner.spec.requirements
+    )
+
+
+@lru_cache(1_024)
+def _decode_imported(text: str) -> Imported:
+    try:
+        return msgspec.json.decode(text, type=Imported)
+    except (msgspec.MsgspecError, RecursionError):
+        return Imported(problem=f"the annotation {names.NODE_CLASS} is malformed")

@@ -2,13 +2,45 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from math import ceil
+
+import msgspec
 from msgspec.structs import replace
 
-from unmoor.model import ec2_capacity
+from unmoor.model import ec2_capacity, names, quantity, resources
 from unmoor.model.aws_settings import AWSSettings
-from unmoor.model.instance import InstanceType
-from unmoor.model.node_class import NodeClass
+from unmoor.model.ec2_capacity import GIB, CapacityModel, DataSheet, Interfaces
+from unmoor.model.instance import InstanceType, Offering
+from unmoor.model.kubelet import KubeletConfiguration
+from unmoor.model.node_class import RAID0, WINDOWS_BUILDS, NodeClass
+from unmoor.model.node_template import CUSTOM_AMI_FAMILY, BlockDeviceMapping
+from unmoor.model.requirement import NodeSelectorRequirement, RequirementError, Requirements
+from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.selection import Selection
+
+WINDOWS_PRICE_NOTE = "without the Windows license"
+AUTO_MODE_MAX_PODS = 110
+AUTO_MODE_EXCLUDED_SIZES = frozenset({"nano", "micro", "small"})
+MAX_CACHED_CLASSES = 64
+_SIZED_BY_CLASS = frozenset({CPU, MEMORY, PODS, EPHEMERAL_STORAGE})
+
+
+class _Shape(msgspec.Struct, frozen=True, kw_only=True):
+    """The inputs that change an instance type. Classes with equal shapes share their types."""
+
+    ami_family: str
+    kubelet: KubeletConfiguration
+    settings: AWSSettings
+    disk_bytes: int
+    uses_instance_store: bool
+    is_windows: bool
+    windows_build: str
+    is_auto_mode: bool
+    zone_ids: dict[str, str] | None
+    """Zones that have a subnet, each with its id or "". None: any zone."""
+    images: tuple[tuple[NodeSelectorRequirement, ...], ...]
 
 
 def resolve_types(
@@ -17,17 +49,212 @@ def resolve_types(
     selection: Selection | None,
     settings: AWSSettings,
 ) -> tuple[InstanceType, ...]:
-    """Return the types as nodes of this class. ``selection``: its subnets and images, if known."""
-    del selection
-    return tuple(_apply(instance_type, node_class, settings) for instance_type in types)
+    """Return the types as nodes of this class, without those that it cannot launch.
 
-
-def _apply(
-    instance_type: InstanceType, node_class: NodeClass, settings: AWSSettings
-) -> InstanceType:
-    if instance_type.data_sheet is None:
-        return instance_type
-    amounts = ec2_capacity.amounts(
-        instance_type.data_sheet, node_class.kubelet, settings, ami_family=node_class.ami_family
+    ``selection``: its subnets and images. Where it lists none, they restrict nothing: the caller
+    decides whether an empty discovery result stops the launch.
+    """
+    shape = _shape(node_class, node_class.imported.selection or selection or Selection(), settings)
+    resolved = _resolver(msgspec.json.encode(shape, order="sorted")).resolve(types)
+    measured = node_class.imported.allocatable
+    if not measured:
+        return tuple(resolved)
+    is_current = node_class.imported.sizing == node_class.sizing
+    return tuple(
+        _with_measured(kind, measured[kind.name], is_current=is_current)
+        if kind.name in measured
+        else kind
+        for kind in resolved
     )
-    return replace(instance_type, capacity=amounts.capacity, allocatable=amounts.allocatable)
+
+
+def configured_disk_bytes(node_class: NodeClass) -> int | None:
+    """Return the size of the volume behind ephemeral storage, None if no mapping gives one."""
+    mappings = node_class.block_device_mappings
+    sizes = {mapping.device_name: _volume_bytes(mapping) for mapping in mappings}
+    if size := sizes.get(node_class.imported.root_device):
+        return size
+    if node_class.ami_family == CUSTOM_AMI_FAMILY:
+        return _volume_bytes(mappings[-1]) if mappings else None
+    return sizes.get(ec2_capacity.family_named(node_class.ami_family).ephemeral_device)
+
+
+def count_extra_volumes(node_class: NodeClass) -> int:
+    """Return how many EBS volumes a node boots with beside its root volume."""
+    default = ec2_capacity.family_named(node_class.ami_family).default_volumes
+    return max(len(node_class.block_device_mappings), default) - 1
+
+
+def _volume_bytes(mapping: BlockDeviceMapping) -> int | None:
+    """EBS volumes come in whole GiB."""
+    size = mapping.ebs.volume_size if mapping.ebs is not None else None
+    if size is None or not quantity.is_quantity(size):
+        return None
+    size_bytes = resources.parse_amount(EPHEMERAL_STORAGE, size)
+    return ceil(size_bytes / GIB) * GIB if size_bytes > 0 else None
+
+
+def _shape(node_class: NodeClass, selection: Selection, settings: AWSSettings) -> _Shape:
+    imported, family, kubelet = node_class.imported, node_class.ami_family, node_class.kubelet
+    if imported.is_auto_mode:
+        family = "Bottlerocket"
+    elif node_class.is_windows and family not in WINDOWS_BUILDS:
+        family = "Windows2022"  # for its capacity rules only
+    zone_ids = {subnet.zone: subnet.zone_id for subnet in selection.subnets}
+    return _Shape(
+        ami_family=family,
+        kubelet=kubelet,
+        settings=AWSSettings(
+            enable_pod_eni=settings.enable_pod_eni or imported.has_pod_eni,
+            enable_eni_limited_pod_density=settings.enable_eni_limited_pod_density,
+            vm_memory_overhead_percent=settings.vm_memory_overhead_percent,
+            reserved_enis=settings.reserved_enis,
+        ),
+        disk_bytes=configured_disk_bytes(node_class)
+        or imported.disk_bytes
+        or ec2_capacity.family_named(family).disk_bytes,
+        uses_instance_store=node_class.instance_store_policy == RAID0,
+        is_windows=node_class.is_windows,
+        windows_build=imported.windows_build or WINDOWS_BUILDS.get(node_class.ami_family, ""),
+        is_auto_mode=imported.is_auto_mode,
+        zone_ids=zone_ids if zone_ids and "" not in zone_ids else None,
+        images=tuple(sorted({image.requirements for image in selection.images}, key=str)),
+    )
+
+
+@lru_cache(MAX_CACHED_CLASSES)
+def _resolver(encoded_shape: bytes) -> _Resolver:
+    return _Resolver(msgspec.json.decode(encoded_shape, type=_Shape))
+
+
+class _Resolver:
+    """Resolves types for one shape and memoizes each, so equal input gives identical objects.
+
+    Threads may share it: a cache entry is one immutable pair, checked against the input on use.
+    """
+
+    def __init__(self, shape: _Shape) -> None:
+        self._shape = shape
+        self._model = CapacityModel(shape.kubelet, shape.settings, shape.ami_family)
+        self._images = [_parse(requirements) for requirements in shape.images]
+        self._cache: dict[str, tuple[InstanceType, InstanceType | None]] = {}
+
+    def resolve(self, types: Iterable[InstanceType]) -> list[InstanceType]:
+        resolved = []
+        for base in types:
+            cached = self._cache.get(base.name)
+            if cached is None or cached[0] is not base:
+                cached = self._cache[base.name] = (base, self._apply(base))
+            if cached[1] is not None:
+                resolved.append(cached[1])
+        return resolved
+
+    def _apply(self, base: InstanceType) -> InstanceType | None:
+        shape, kind = self._shape, self._with_amounts(base)
+        if shape.is_windows and base.data_sheet is not None:
+            if base.arch != "amd64":
+                return None
+            kind = _as_windows(kind, shape.windows_build)
+        if not self._has_image(kind):
+            return None
+        if shape.is_auto_mode:
+            if not _is_in_auto_mode(kind):
+                return None
+            kind = replace(kind, labels=_auto_mode_labels(kind.labels))
+        if shape.zone_ids is not None:
+            kind = replace(kind, offerings=_in_zones(kind.offerings, shape.zone_ids))
+            if not kind.offerings:
+                return None
+        return base if kind == base else kind
+
+    def _has_image(self, kind: InstanceType) -> bool:
+        if not self._images:
+            return True
+        labels = {names.ARCH: kind.arch, names.INSTANCE_TYPE: kind.name, **kind.labels}
+        return any(
+            image is not None and all(wanted.allows(labels.get(wanted.key)) for wanted in image)
+            for image in self._images
+        )
+
+    def _with_amounts(self, base: InstanceType) -> InstanceType:
+        shape, sheet = self._shape, base.data_sheet
+        if sheet is None:
+            return self._with_pod_limit(base)
+        local_bytes = sheet.instance_store_bytes if shape.uses_instance_store else 0
+        amounts = self._model.amounts(sheet, local_bytes or shape.disk_bytes)
+        added = self._network_resources(sheet)
+        if shape.is_auto_mode:
+            added[PODS] = min(amounts.capacity[PODS], AUTO_MODE_MAX_PODS)
+        capacity, allocatable = amounts.capacity | added, amounts.allocatable | added
+        if capacity == base.capacity and allocatable == base.allocatable:
+            return base
+        return replace(base, capacity=capacity, allocatable=allocatable)
+
+    def _with_pod_limit(self, base: InstanceType) -> InstanceType:
+        """A type without a data sheet has fixed amounts, except for the kubelet's pod limit."""
+        listed = base.allocatable.get(PODS, 0)
+        pods = self._model.limit_pods(listed, base.capacity.get(CPU, 0) // 1000)
+        if pods == listed:
+            return base
+        return replace(
+            base,
+            capacity={**base.capacity, PODS: pods},
+            allocatable={**base.allocatable, PODS: pods},
+        )
+
+    def _network_resources(self, sheet: DataSheet) -> dict[str, int]:
+        added = {}
+        if self._shape.settings.enable_pod_eni and sheet.branch_interfaces:
+            added[names.POD_ENI] = sheet.branch_interfaces
+        if self._shape.is_windows and isinstance(sheet.network, Interfaces):
+            added[names.PRIVATE_IPV4_ADDRESS] = sheet.network.addresses_each - 1
+        return added
+
+
+def _parse(requirements: Iterable[NodeSelectorRequirement]) -> Requirements | None:
+    """An image with a malformed requirement matches no type."""
+    try:
+        return Requirements.from_api(requirements)
+    except RequirementError:
+        return None
+
+
+def _as_windows(kind: InstanceType, build: str) -> InstanceType:
+    labels = {names.OS: names.WINDOWS} | ({names.WINDOWS_BUILD: build} if build else {})
+    return replace(
+        kind,
+        labels=kind.labels | labels,
+        price_book=kind.price_book and f"{kind.price_book}, {WINDOWS_PRICE_NOTE}",
+        spot_book=kind.spot_book and f"{kind.spot_book}, {WINDOWS_PRICE_NOTE}",
+    )
+
+
+def _is_in_auto_mode(kind: InstanceType) -> bool:
+    """EKS Auto Mode launches neither single-vCPU types nor the smallest sizes."""
+    is_tiny = kind.labels.get(names.INSTANCE_SIZE) in AUTO_MODE_EXCLUDED_SIZES
+    return kind.capacity.get(CPU, 0) > 1000 and not is_tiny  # noqa: PLR2004
+
+
+def _auto_mode_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    old, new = names.INSTANCE_LABEL_PREFIX, names.AUTO_MODE_LABEL_PREFIX
+    return {key.replace(old, new, 1): value for key, value in labels.items()}
+
+
+def _in_zones(offerings: Iterable[Offering], zone_ids: Mapping[str, str]) -> tuple[Offering, ...]:
+    return tuple(
+        replace(offering, zone_id=zone_id) if zone_id not in {"", offering.zone_id} else offering
+        for offering in offerings
+        if (zone_id := zone_ids.get(offering.zone)) is not None
+    )
+
+
+def _with_measured(
+    kind: InstanceType, measured: Mapping[str, int], *, is_current: bool
+) -> InstanceType:
+    """After an edit of the class, only the extended resources of its old nodes still hold."""
+    allocatable = dict(measured)
+    if not is_current:
+        sized = _SIZED_BY_CLASS & kind.allocatable.keys()
+        allocatable |= {name: kind.allocatable[name] for name in sorted(sized)}
+    capacity = resources.largest(kind.capacity, allocatable)
+    return replace(kind, capacity=capacity, allocatable=allocatable)

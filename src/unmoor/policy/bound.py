@@ -125,7 +125,7 @@ def _fate(
 ) -> Fate:
     """A place that is no node yet may go when it is one."""
     labels, node = place.labels, look.view.node(place.name)
-    sold_as = labels.get(names.CAPACITY_TYPE, "")
+    sold_as = names.capacity_type_in(labels)
     price = prices.get(
         (labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, ""), sold_as), 0.0
     )

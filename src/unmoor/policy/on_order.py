@@ -59,7 +59,7 @@ def over_limits(
 
 def _capacity(view: View, maker: Template, coming: Iterable[Replacement | NewMachine]) -> Resources:
     """The most that those of one provisioner may have of its limited resources."""
-    sold = stock.by_name(view)
+    sold = maker.resolved or stock.by_name(view)
     most = resources.total(
         resources.largest(*(sold[name].capacity for name in one.instance_types if name in sold))
         for one in coming

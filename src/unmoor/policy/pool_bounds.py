@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from unmoor.engine.plan import NewMachine
+from unmoor.engine.sites import OFFERING_KEYS, label_values
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.requirement import integer
@@ -39,10 +40,10 @@ def values_of(types: Iterable[InstanceType], key: str) -> set[str]:
     """Return the values that a label has among the available offerings of these types."""
     if key == names.INSTANCE_TYPE:
         return {one.name for one in types}
-    if key not in {names.ZONE, names.CAPACITY_TYPE}:
+    if key not in OFFERING_KEYS:
         return {one.labels[key] for one in types if key in one.labels}
     offered = (each for one in types for each in one.offerings if each.is_available)
-    return {each.zone if key == names.ZONE else each.capacity_type for each in offered}
+    return set(label_values(key, offered))
 
 
 def why_not_launched(
@@ -58,7 +59,7 @@ def why_not_launched(
         for pair in _annotation(look, pool, names.MIN_VALUES).split(","):
             key, _, text = pair.partition("=")
             if least := integer(text):
-                known = stock.by_name(look.view)
+                known = stock.for_pool(look.view, pool)
                 types = [known[name] for name in machine.instance_types]
                 if (number := len(values_of(types, key))) < least:
                     message = (

@@ -117,7 +117,7 @@ def expected_name(new: NewMachine) -> str:
 def expected(simulation: Simulation, new: NewMachine) -> Place:
     """Return the empty replacement, as the offering that a cloud would pick."""
     template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
-    types = {**simulation.types, **{one.name: one for one in template.types}}
+    types = {**simulation.types_for(new.provisioner), **{one.name: one for one in template.types}}
     choice = expected_of((types[one] for one in new.instance_types), new.requirements)
     name = expected_name(new)
     labels = {
@@ -132,6 +132,7 @@ def expected(simulation: Simulation, new: NewMachine) -> Place:
         allocatable=choice.type.allocatable,
         reserved=template.daemons,
         held=template.held,
+        volume_room=template.volume_limits.for_type(choice.type),
     )
 
 

@@ -161,8 +161,8 @@ def _cheaper(
     look: Look,
 ) -> NewMachine | Refused:
     """Return the planned machine as those types alone that are cheaper than the nodes."""
-    wanted = planned.requirements
-    prices = {name: worst_price(simulation.types[name], wanted) for name in planned.instance_types}
+    wanted, types = planned.requirements, simulation.types_for(planned.provisioner)
+    prices = {name: worst_price(types[name], wanted) for name in planned.instance_types}
     left = [name for name in planned.instance_types if prices[name] < price]
     if not left:
         return Refused(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
@@ -171,7 +171,7 @@ def _cheaper(
     # If there is no spot, no machine is better than a dearer one (spec 3.4, 8).
     only_spot = Requirements.all_of([Requirement.of(names.CAPACITY_TYPE, IN, [names.SPOT])])
     narrowed = wanted.intersection(only_spot)
-    if spot := [name for name in left if offerings_of(simulation.types[name], narrowed)]:
+    if spot := [name for name in left if offerings_of(types[name], narrowed)]:
         left, wanted = spot, narrowed
     left = _without_the_same(simulation, nodes, left, prices)
     if not left:
@@ -224,6 +224,7 @@ def _without_the_same(
 
 def _dearest(simulation: Simulation, machine: NewMachine) -> float:
     """What the machine may cost: the cheapest of its types, at the dearest offering."""
+    types = simulation.types_for(machine.provisioner)
     return min(
-        worst_price(simulation.types[name], machine.requirements) for name in machine.instance_types
+        worst_price(types[name], machine.requirements) for name in machine.instance_types
     )

@@ -20,10 +20,11 @@ def saving_usd_per_h(view: View, command: Command) -> float | None:
     Negative where the replacements cost more. Each counts as in ``removal``: its cheapest type, at
     the dearest offering.
     """
-    sold = stock.by_name(view)
+    pools = {new.provisioner for new in command.replacements}
+    sold = {pool: stock.for_pool(view, pool) for pool in pools}
     before = Costs(view).of_nodes(filter(None, (view.node(one.name) for one in command.nodes)))
     after = sum(
-        min((worst_price(sold[name], one.requirements) for name in one.instance_types), default=inf)
+        min((worst_price(sold[one.provisioner][name], one.requirements) for name in one.instance_types), default=inf)
         for one in command.replacements
     )
     return before - after if before is not None and isfinite(after) else None

@@ -18,7 +18,7 @@ import msgspec
 
 from unmoor.engine.plan import NewMachine, Plan
 from unmoor.engine.refusal import Refusal
-from unmoor.engine.scene import Doubts, Place, Scene, is_same
+from unmoor.engine.scene import Doubts, Place, Scene, Template, is_same
 from unmoor.engine.scenery import Scenery
 from unmoor.engine.sites import Tenants
 from unmoor.model import resources
@@ -170,6 +170,15 @@ class Simulation:
     def spread_without(self, nodes: Collection[str]) -> Outcome:
         """Return the same where each pod goes to the emptiest node, the largest first."""
         return Outcome(self._what_if.spread_without([*nodes, *self._gone.difference(nodes)]))
+
+    def template_for(self, provisioner: str) -> Template | None:
+        """Return the template of a provisioner's next machine."""
+        return next((pool for pool in self.scene.templates if pool.provisioner == provisioner), None)
+
+    def types_for(self, provisioner: str) -> Mapping[str, InstanceType]:
+        """Return the types by name, as the node class of this provisioner makes them."""
+        template = self.template_for(provisioner)
+        return template.resolved if template is not None and template.resolved else self.types
 
     def price_at(self, labels: Mapping[str, str]) -> float | None:
         """Return what the offering costs that these labels name, to be had or not."""

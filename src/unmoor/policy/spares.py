@@ -83,7 +83,8 @@ def _for_pods(look: Look, machine: NewMachine, pods: tuple[Key, ...]) -> NewMach
         resources.total(simulation.needs_of(look.view.all(PODS)[key]) for key in keys)
         for keys in (machine.pods, pods)
     )
-    sold = {one: offerings_of(simulation.types[one], wanted) for one in machine.instance_types}
+    types = simulation.types_for(machine.provisioner)
+    sold = {one: offerings_of(types[one], wanted) for one in machine.instance_types}
     prices = [each.price_usd_per_h for some in sold.values() for each in some]
     return replace(
         machine,

@@ -163,7 +163,7 @@ def _looks(run: oracle.Run, ask: Ask) -> int:
 def _looks_at_offer(template: Template, wish: Wish) -> int:
     """What its defaults leave out is looked at, too."""
     wider = with_all_types(template) or template
-    undefined = names.WELL_KNOWN_LABELS
+    undefined = names.PROVIDER_LABELS
     ways = sum(wider.requirements.compatible(way, undefined=undefined) for way in wish.ways)
     return PROVISIONER_LOOKS + ways * len(wider.types)
 

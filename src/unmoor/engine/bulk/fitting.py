@@ -16,6 +16,7 @@ from unmoor.engine.bulk.shapes import Flags, Shape, Shapes
 from unmoor.engine.company import NEW_HOST
 from unmoor.engine.held import collisions
 from unmoor.engine.scene import Started, Template
+from unmoor.engine.volumes import count_by_driver
 from unmoor.model import names
 from unmoor.model.requirement import Requirements
 
@@ -63,6 +64,9 @@ class Fitting:
         if ask.wish.held and collisions(ask.wish.held, machine.held):
             return None
         room = machine.flags & self._types.have_room(machine.row + ask.row)
+        if ask.wish.needs:
+            counts = count_by_driver((*machine.needs, *ask.wish.needs))
+            room &= self._types.can_attach(machine.base.volume_limits, counts)
         if not np.count_nonzero(room):
             return None
         for number, way in self.ways(ask):

@@ -21,6 +21,7 @@ from unmoor.engine.bulk.tallies import Counts, Share
 from unmoor.engine.held import Held
 from unmoor.engine.scene import Started, Template
 from unmoor.engine.sites import Opened
+from unmoor.engine.volumes import Need
 from unmoor.model.pod import Pod
 
 _NUMBERS = 2**32
@@ -57,6 +58,7 @@ class Machine:
         self.asks: list[Ask] = []
         self.pods: list[Pod] = []
         self.held: list[Held] = list(base.held)
+        self.needs: tuple[Need, ...] = ()
         self.counted: dict[int, int] = {}
         self.shares: dict[int, Share] = {}
         self.where: dict[str, tuple[int, ...]] = {}

@@ -35,7 +35,7 @@ from unmoor.engine.scene import Scene, Started, Template
 from unmoor.engine.selection import Term
 from unmoor.engine.sites import Tenants
 from unmoor.engine.turns import in_turn
-from unmoor.engine.volumes import claims_of
+from unmoor.engine.volumes import claims_of, count_by_driver
 from unmoor.engine.wish import levels_of
 from unmoor.model import names, resources
 from unmoor.model.base import Key
@@ -386,6 +386,10 @@ class Greedy:
         # What the first pod has left of the types is counted against the limits.
         if not machine.pods and self.remaining.get(machine.base.provisioner):
             machine.may_be = machine.flags
+        if ask.wish.needs:
+            machine.needs += ask.wish.needs
+            limits, counts = machine.base.volume_limits, count_by_driver(machine.needs)
+            machine.may_be = machine.may_be & self.types.can_attach(limits, counts)
         machine.row = machine.row + ask.row
         machine.asks.append(ask)
         machine.pods.append(pod)

@@ -9,16 +9,17 @@ Must not: know pods, or how full a machine is.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from functools import cached_property
 
 import numpy as np
 import numpy.typing as npt
 
 from unmoor.engine.bulk.numbering import Domains, Numbering
+from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.pricing import is_special, size_of
 from unmoor.engine.scene import Started, Template
-from unmoor.engine.sites import OF_NO_TYPE, OF_OFFERINGS, listed_values, type_label
+from unmoor.engine.sites import OF_NO_TYPE, OFFERING_KEYS, listed_values, offering_filter, offering_values, type_label
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType
 from unmoor.model.requirement import IN, Requirement, Requirements
@@ -50,16 +51,17 @@ class Types:
         self._row = {key: at for at, key in enumerate(known)}
         self.allocatable = amounts([one.allocatable for one in self.all], columns)
         self._by_column = np.ascontiguousarray(self.allocatable.T)
-        pairs = {(o.zone, o.capacity_type) for one in self.all for o in one.offerings}
+        pairs = {offering_values(o) for one in self.all for o in one.offerings}
         self.pairs = sorted(pairs)
         self._number = {pair: at for at, pair in enumerate(self.pairs)}
         self.sold: Flags = np.zeros((len(self.all), len(self.pairs)), dtype=bool)
         for at, one in enumerate(self.all):
             for offering in one.offerings:
                 if offering.is_available:
-                    self.sold[at, self._number[offering.zone, offering.capacity_type]] = True
+                    self.sold[at, self._number[offering_values(offering)]] = True
         self._flags = {key: self._flagged(group) for key, group in self._groups.items()}
         self._largest: dict[bytes, Amounts] = {}
+        self._volume_limits: dict[tuple[int, str], tuple[VolumeLimits, Costs]] = {}
         self._labels: dict[str, tuple[list[str | None], npt.NDArray[np.int64]]] = {}
 
     def are_of(self, groups: Sequence[tuple[InstanceType, ...]], columns: Sequence[str]) -> bool:
@@ -97,7 +99,7 @@ class Types:
         for at, one in enumerate(self.all):
             for offering in one.offerings:
                 if offering.price_usd_per_h is not None:
-                    column = self._number[offering.zone, offering.capacity_type]
+                    column = self._number[offering_values(offering)]
                     found[at, column] = min(found[at, column], offering.price_usd_per_h)
         return found
 
@@ -114,6 +116,20 @@ class Types:
                 enough: Flags = self._by_column[column] >= amount
                 found = enough if found is None else np.logical_and(found, enough, out=found)
         return np.ones(len(self.all), dtype=bool) if found is None else found
+
+    def can_attach(self, limits: VolumeLimits, counts: Mapping[str, int]) -> Flags:
+        """Return which types can attach this many volumes of each driver."""
+        flags = np.ones(len(self.all), dtype=bool)
+        for driver, count in counts.items():
+            cached = self._volume_limits.get((id(limits), driver))
+            if cached is None:
+                if len(self._volume_limits) >= LABELS_KEPT:
+                    self._volume_limits.clear()
+                by_row = [limits.for_type(kind).get(driver, np.inf) for kind in self.all]
+                # The entry keeps ``limits`` alive, so its id is not reused.
+                cached = self._volume_limits[id(limits), driver] = (limits, np.array(by_row))
+            flags &= cached[1] >= count
+        return flags
 
     def largest(self, flags: Flags) -> Amounts:
         """Return the most of each resource that one of these types has, each for itself."""
@@ -165,19 +181,19 @@ class Shape:
         self.number = number
         self.requirements = requirements
         self._types = types
-        zone, capacity_type = (requirements.get(key) for key in OF_OFFERINGS)
-        allowed = [zone.allows(one) and capacity_type.allows(other) for one, other in types.pairs]
+        allows = offering_filter(requirements)
+        allowed = [allows(*values) for values in types.pairs]
         self.sold: Flags = types.sold & np.array(allowed, dtype=bool)
         self.types: Flags = np.any(self.sold, axis=1)
         for wanted in requirements:
-            if wanted.key not in OF_OFFERINGS and wanted.key not in OF_NO_TYPE:
+            if wanted.key not in OFFERING_KEYS and wanted.key not in OF_NO_TYPE:
                 self.types &= self._agree(wanted)
         self._tables: dict[str, Flags] = {}
         self._domains: dict[tuple[str, bytes], tuple[int, ...]] = {}
 
     def _agree(self, wanted: Requirement) -> Flags:
         values, codes = self._types.labels(wanted.key)
-        is_open = wanted.key not in names.WELL_KNOWN_LABELS
+        is_open = wanted.key not in names.PROVIDER_LABELS
         agreed = [(one is None and is_open) or wanted.allows(one) for one in values]
         flags: Flags = np.array(agreed, dtype=bool)[codes]
         return flags
@@ -187,7 +203,7 @@ class Shape:
         pods that ask for it, though nothing else can make a machine suit anybody.
         """
         more = self.requirements.by_key.keys() - than.requirements.by_key.keys()
-        return not more <= names.WELL_KNOWN_LABELS
+        return not more <= names.PROVIDER_LABELS
 
     def domains(self, domains: Domains, flags: Flags) -> tuple[int, ...]:
         """Return in which of ``domains`` a machine of one of these types may lie, sorted."""
@@ -208,7 +224,7 @@ class Shape:
     def _flags(self, domains: Domains, flags: Flags) -> Flags:
         table = self._table(domains)
         found: Flags = np.any(table[flags], axis=0)
-        if found.any() or domains.key in OF_OFFERINGS:
+        if found.any() or domains.key in OFFERING_KEYS:
             return found
         if self._has_label(domains.key, flags):
             return found
@@ -232,11 +248,12 @@ class Shape:
     def _fill(self, domains: Domains) -> Flags:
         key, count = domains.key, len(self._types.all)
         wanted = self.requirements.get(key)
-        if key in OF_OFFERINGS:
-            part = OF_OFFERINGS.index(key)
-            numbers = [domains.of(pair[part]) for pair in self._types.pairs]
+        if key in OFFERING_KEYS:
+            part = OFFERING_KEYS.index(key)
+            pairs = enumerate(self._types.pairs)
+            numbers = {at: domains.of(pair[part]) for at, pair in pairs if pair[part]}
             table = np.zeros((count, domains.room), dtype=bool)
-            for at, number in enumerate(numbers):
+            for at, number in numbers.items():
                 table[:, number] |= self.sold[:, at]
             return table
         values, codes = self._types.labels(key)
@@ -285,7 +302,7 @@ class Shapes:
         """Return the shape with a pod's requirements, None when they do not go together."""
         met = (shape.number, number)
         if met not in self._met:
-            offered, undefined = shape.requirements, names.WELL_KNOWN_LABELS
+            offered, undefined = shape.requirements, names.PROVIDER_LABELS
             fits = offered.first_incompatibility(way, undefined=undefined) is None
             self._met[met] = self.of(offered.intersection(way)) if fits else None
         return self._met[met]

@@ -71,6 +71,8 @@ def launching(cluster: Cluster) -> Iterator[Finding]:
         if one.problem and not one.is_in_order:
             why = one.problem.removeprefix(f"{name}: ")
             fix = "correct spec.requirements; if the instance types exist, add them with --prices"
+            if one.remedy:
+                why, fix = why.removesuffix(f"; {one.remedy}"), one.remedy
             yield cluster.finding("provisioner-unusable", name, why, fix)
         if one.types and not any(resources.fits(one.daemons, of.allocatable) for of in one.types):
             asked = joined(" ".join(pair) for pair in resources.render(one.daemons).items())
@@ -111,7 +113,7 @@ def _unnamed(template: Template) -> Requirements:
 
 def _defines(mine: Requirements, theirs: Requirements) -> bool:
     """A custom label that only the other has is a way for pods to ask for it."""
-    return mine.compatible(theirs, undefined=names.WELL_KNOWN_LABELS)
+    return mine.compatible(theirs, undefined=names.PROVIDER_LABELS)
 
 
 def expiry(cluster: Cluster) -> Iterator[Finding]:

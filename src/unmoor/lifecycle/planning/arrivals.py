@@ -18,6 +18,7 @@ from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import best_node, musts_of
+from unmoor.engine import node_classes
 from unmoor.engine.sites import OF_OFFERINGS, types_left
 from unmoor.lifecycle import disruption_conditions, provisioning, registration
 from unmoor.lifecycle.planning import commands
@@ -124,7 +125,8 @@ class Arrivals:
         else:  # R15: by this mark drift is on for it
             marks = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
             machine = with_meta(machine, annotations=marks)
-        if types := [one.name for one in types_left(self._types, wanted, requests)]:
+        resolved = node_classes.for_machine(world, machine).resolve(self._types)
+        if types := [kind.name for kind in types_left(resolved, wanted, requests)]:
             node = world.start(machine, types, wanted)
             yield commands.described(world, node, (), told, requests)
 

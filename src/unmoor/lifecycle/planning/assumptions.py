@@ -264,7 +264,8 @@ def _as_planned(
         if conflict := required.first_conflict(needed.requirements):
             raise Refusal(f"{one.name} does not suit its provisioner or pods any more: {conflict}")
         required = required.intersection(needed.requirements)
-        if not all_sold((simulation.types[name] for name in one.instance_types), required):
+        types = simulation.types_for(one.provisioner)
+        if not all_sold((types[name] for name in one.instance_types), required):
             raise Refusal(f"none of the instanceTypes of {one.name} is offered as it requires")
         machines.append(
             replace(

@@ -111,7 +111,7 @@ def _complete(rehearsal: Rehearsal, played: Played) -> Binding | None:
 def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -> list[Place]:
     """The empty replacement as each type that the cloud may pick; the expected one first."""
     template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
-    types = {**simulation.types, **{one.name: one for one in template.types}}
+    types = {**simulation.types_for(new.provisioner), **{one.name: one for one in template.types}}
     expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], Daemons(view).all
     common = {k: v for k, v in node.metadata.labels.items() if k not in expected.labels}
     found = []
@@ -119,5 +119,6 @@ def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
         variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
-        found.append(made_of(Sources(variant, None, ()), daemons).place)
+        place = made_of(Sources(variant, None, ()), daemons).place
+        found.append(replace(place, volume_room=template.volume_limits.for_type(types[name])))
     return found

@@ -17,15 +17,18 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.places import filled
+from unmoor.engine import node_classes
+from unmoor.engine.node_classes import PoolClass, lowest_volume_limits
+from unmoor.engine.places import filled, volume_room_of
+from unmoor.model.storage import CSINode, CSINodeDriver, CSINodeSpec, DriverRoom
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.pricing import expected_of
 from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
 from unmoor.lifecycle.replacements import replaced_types
 from unmoor.model import kinds, names, resources
-from unmoor.model.base import Object, with_meta
+from unmoor.model.base import Object, ObjectMeta, with_meta
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
-from unmoor.model.instance import price_at
+from unmoor.model.instance import InstanceType, price_at
 from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node, NodeSpec, NodeStatus
@@ -192,7 +195,8 @@ class Projection(View):
         """Create a Machine that is not launched yet, numbered after ``prefix``."""
         name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
         assert provisioner is not None, planned.provisioner
-        body = new_machine.create(self, provisioner, planned, name, self._types, purpose).body
+        sold = stock.for_pool(self, provisioner.name)
+        body = new_machine.create(self, provisioner, planned, name, sold, purpose).body
         machine = msgspec.convert(body, Machine)
         machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
         self.put(machine)
@@ -202,7 +206,9 @@ class Projection(View):
     def start(self, machine: Machine, types: Iterable[str], wanted: Requirements) -> Node:
         """Give a machine an initialized node, of the offering that a cloud would pick."""
         name = machine.name if machine.name in self.ordered else self._next_name(NEW)
-        choice = expected_of((self._types[one] for one in types), wanted)
+        pool_class = node_classes.for_machine(self, machine)
+        choice = expected_of(pool_class.resolve(self._types[kind] for kind in types), wanted)
+        self._add_csi_node(name, machine.provisioner_name, pool_class, choice.type)
         labels = {**machine.metadata.labels, **choice.labels_on(name)}
         provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
         room: dict[str, Any] = {
@@ -218,6 +224,25 @@ class Projection(View):
         )
         self.launched[name] = self.initialize(machine, node)
         return self.launched[name]
+
+    def _add_csi_node(self, name: str, pool: str, pool_class: PoolClass, kind: InstanceType) -> None:
+        """Record a new node's volume limits, so that later commands respect them."""
+        if not self.all(kinds.CLAIMS):
+            return
+        nodes = [node for node in self.all(kinds.NODES).values() if node.provisioner_name == pool]
+        reported = lowest_volume_limits(
+            (
+                node.metadata.labels.get(names.INSTANCE_TYPE, ""),
+                volume_room_of(self.get(kinds.CSI_NODES, node.name)),
+            )
+            for node in nodes
+        )
+        limits = node_classes.volume_limits(pool_class, reported).for_type(kind)
+        drivers = tuple(
+            CSINodeDriver(name=driver, node_id=name, allocatable=DriverRoom(count=limit))
+            for driver, limit in sorted(limits.items())
+        )
+        self.put(CSINode(metadata=ObjectMeta(name=name, uid=name), spec=CSINodeSpec(drivers)))
 
     def initialize(self, machine: Machine, node: Node) -> Node:
         """Make a machine's node ready, with its labels and devices, without startup taints."""

@@ -1,0 +1,189 @@
+"""Finds a pool's node class in a view, and the instance types as that class makes them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sized
+
+import msgspec
+
+from unmoor.model import names, node_class, node_model
+from unmoor.model.aws_settings import AWSSettings
+from unmoor.model.instance import InstanceType
+from unmoor.model.kinds import NODE_TEMPLATES
+from unmoor.model.machine import Machine
+from unmoor.model.node_class import NodeClass
+from unmoor.model.node_template import AWSNodeTemplate, validate
+from unmoor.model.observation import Asked
+from unmoor.model.provisioner import Provisioner
+from unmoor.model.selection import Selection, empty_selectors, wish_of
+from unmoor.model.snapshot import View
+
+AWS_SCHEME = "aws"
+"""Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``."""
+
+
+class PoolClass(msgspec.Struct, frozen=True):
+    """A node class with its discovery result. With a ``problem`` the pool launches nothing."""
+
+    node_class: NodeClass
+    settings: AWSSettings
+    selection: Selection | None = None
+    problem: str = ""
+    remedy: str = ""
+
+    def resolve(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
+        """Return the cloud's types as nodes of this class."""
+        return node_model.resolve_types(
+            tuple(types), self.node_class, self.selection, self.settings
+        )
+
+    def explain_unusable(
+        self, resolved: Sized, listed: Sized
+    ) -> tuple[str, str] | None:
+        """Return problem and remedy if the class launches none of the cloud's ``listed`` types."""
+        if self.problem:
+            return self.problem, self.remedy
+        if listed and not resolved:
+            return (
+                f"node class {self.node_class.name} has no instance type with both an image and "
+                "a subnet in a zone that offers it",
+                "select other images or subnets",
+            )
+        return None
+
+
+class VolumeLimits(msgspec.Struct, frozen=True):
+    """How many volumes a new node of a pool can attach.
+
+    ``reported``: by instance type and CSI driver, the lowest limit in the pool's own CSINodes.
+    """
+
+    ebs_driver: str = names.EBS_DRIVER
+    extra_volumes: int = 0
+    reported: Mapping[str, Mapping[str, int]] = {}
+
+    def for_type(self, kind: InstanceType) -> dict[str, int]:
+        """Return the limit by driver. A type that has no node gets the pool's lowest."""
+        limits: dict[str, int] = {}
+        if kind.data_sheet is not None and kind.data_sheet.max_volumes is not None:
+            limits[self.ebs_driver] = max(kind.data_sheet.max_volumes - self.extra_volumes, 0)
+        for by_driver in self.reported.values():
+            for driver, limit in by_driver.items():
+                limits[driver] = min(limit, limits.get(driver, limit))
+        return {**limits, **self.reported.get(kind.name, {})}
+
+    def allows(self, kind: InstanceType, counts: Mapping[str, int]) -> bool:
+        """Check that a node of this type can attach this many volumes of each driver."""
+        limits = self.for_type(kind)
+        return all(count <= limits.get(driver, count) for driver, count in counts.items())
+
+
+def volume_limits(pool: PoolClass, reported: Mapping[str, Mapping[str, int]]) -> VolumeLimits:
+    """Combine a node class with the limits that the pool's nodes report."""
+    if pool.node_class.imported.is_auto_mode:
+        return VolumeLimits(names.AUTO_MODE_EBS_DRIVER, 1, reported)
+    return VolumeLimits(names.EBS_DRIVER, node_model.count_extra_volumes(pool.node_class), reported)
+
+
+def lowest_volume_limits(
+    nodes: Iterable[tuple[str, Mapping[str, int]]],
+) -> dict[str, dict[str, int]]:
+    """Reduce the instance type and CSINode limits of each node to ``VolumeLimits.reported``."""
+    lowest: dict[str, dict[str, int]] = {}
+    for kind, by_driver in nodes:
+        for driver, limit in by_driver.items():
+            known = lowest.setdefault(kind, {})
+            known[driver] = min(limit, known.get(driver, limit))
+    return lowest
+
+
+def find_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
+    """Return the referenced or inline node template, None when there is neither."""
+    name = _referenced_name(provisioner)
+    return view.get(NODE_TEMPLATES, name) if name else node_class.inline_template(provisioner)
+
+
+def for_provisioner(view: View, provisioner: Provisioner) -> PoolClass:
+    """Return the class of the pool's next node."""
+    template = find_template(view, provisioner)
+    converted = node_class.from_provisioner(provisioner, template)
+    selection = None if template is None else _last_selection(view, template)
+    if converted.imported.problem:
+        problem, remedy = converted.imported.problem, "fix the node class, or refer to another"
+    elif converted.imported.is_trusted:
+        problem, remedy = "", ""
+    elif template is None:
+        problem, remedy = _explain_missing(view, _referenced_name(provisioner))
+    else:
+        is_inline = not _referenced_name(provisioner)
+        subject = "spec.provider" if is_inline else f"awsnodetemplate/{template.name}"
+        problem, remedy = _check_template(view, template, selection)
+        problem = problem and f"{subject}: {problem}"
+    return PoolClass(converted, view.settings.aws, selection, problem, remedy)
+
+
+def for_machine(view: View, machine: Machine, pool: PoolClass | None = None) -> PoolClass:
+    """Return the class that a Machine launches with. ``pool``: its Provisioner's, if at hand.
+
+    A Machine has its own copy of the kubelet configuration; a converted NodeClaim may have none.
+    """
+    if pool is None:
+        provisioner = view.provisioner(machine.provisioner_name)
+        bare = PoolClass(NodeClass(), view.settings.aws)
+        pool = bare if provisioner is None else for_provisioner(view, provisioner)
+    inherited = pool.node_class if machine.converted_from else NodeClass()
+    kubelet = machine.spec.kubelet or inherited.kubelet
+    if kubelet == pool.node_class.kubelet:
+        return pool
+    own = msgspec.structs.replace(pool.node_class, kubelet=kubelet)
+    return msgspec.structs.replace(pool, node_class=own)
+
+
+def _referenced_name(provisioner: Provisioner) -> str:
+    ref = provisioner.spec.provider_ref
+    return ref.name if ref is not None and provisioner.is_aws else ""
+
+
+def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
+    """The last successful discovery; after a restart, the one in the template's status."""
+    subject = wish_of(template).subject
+    for asked in (Asked.SELECTION, Asked.LAST_SELECTION):
+        if (answer := view.answer(asked, subject)) is not None and answer.result is not None:
+            selection: Selection = answer.result
+            return selection
+    status = template.status
+    if status.subnets is None:
+        return None
+    return Selection(
+        subnets=status.subnets,
+        security_groups=status.security_groups or (),
+        images=status.amis or (),
+    )
+
+
+def _explain_missing(view: View, name: str) -> tuple[str, str]:
+    if not name or view.identity.scheme != AWS_SCHEME:
+        return "", ""
+    if error := view.broken(NODE_TEMPLATES).get(("", name)):
+        return f"awsnodetemplate/{name} cannot be decoded: {error}", "correct that field"
+    return f"awsnodetemplate/{name} does not exist", "create it, or correct spec.providerRef"
+
+
+def _check_template(
+    view: View, template: AWSNodeTemplate, selection: Selection | None
+) -> tuple[str, str]:
+    if errors := validate(template):
+        return f"{errors[0].field}: {errors[0].problem}", errors[0].remedy
+    wish, status = wish_of(template), template.status
+    answer = view.answer(Asked.SELECTION, wish.subject)
+    if selection is None:
+        if answer is None or answer.problem is None:
+            return "", ""
+        return f"discovery failed: {answer.problem.message}", "it is retried"
+    empty = empty_selectors(wish, selection)
+    if answer is None:  # A status may leave a list out, which does not mean that it is empty.
+        listed = {"spec.subnetSelector": (), "spec.securityGroupSelector": status.security_groups}
+        empty = [path for path in empty if listed.get(path, status.amis) is not None]
+    if empty:
+        return f"{empty[0]} matches nothing", "correct it, or tag the resources"
+    return "", ""
