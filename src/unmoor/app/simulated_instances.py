@@ -104,7 +104,7 @@ def _instance(
             "machine": meta["name"],
             "instanceType": labels.get(names.INSTANCE_TYPE, ""),
             "zone": zone,
-            "capacityType": labels.get(names.CAPACITY_TYPE, names.ON_DEMAND),
+            "capacityType": names.capacity_type_in(labels),
             "labels": _labels(machine),
         },
         "status": {"phase": "Running", "nodeName": name},

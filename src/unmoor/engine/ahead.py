@@ -23,9 +23,8 @@ from unmoor.engine.scene import Doubts, Place, Started, Template, site_of_machin
 from unmoor.engine.shelf import ReportedLimits
 from unmoor.engine.sites import OF_OFFERINGS, all_sold, all_suiting, offerings_of
 from unmoor.model import names, resources
-from unmoor.model.kinds import NODES, PROVISIONERS
-from unmoor.model.snapshot import View
 from unmoor.model.instance import InstanceType, Offering, OfferingName
+from unmoor.model.kinds import NODES, PROVISIONERS
 from unmoor.model.machine import Machine
 from unmoor.model.provisioner import (
     NARROWS_TYPES,
@@ -36,6 +35,7 @@ from unmoor.model.provisioner import (
 )
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.resources import Resources
+from unmoor.model.snapshot import View
 
 _NO_POOL_LIMITS = VolumeLimits()
 SHOWN_MAX = 3

@@ -15,7 +15,15 @@ from itertools import combinations
 
 from unmoor.engine.refusal import Constraint, Refusal
 from unmoor.engine.scene import Template
-from unmoor.engine.sites import OF_NO_TYPE, OFFERING_KEYS, all_suiting, label_values, offering_filter, offering_values, type_label
+from unmoor.engine.sites import (
+    OF_NO_TYPE,
+    OFFERING_KEYS,
+    all_suiting,
+    label_values,
+    offering_filter,
+    offering_values,
+    type_label,
+)
 from unmoor.engine.wish import Wish
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType

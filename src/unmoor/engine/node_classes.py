@@ -13,7 +13,7 @@ from unmoor.model.kinds import NODE_TEMPLATES
 from unmoor.model.machine import Machine
 from unmoor.model.node_class import NodeClass
 from unmoor.model.node_template import AWSNodeTemplate, validate
-from unmoor.model.observation import Asked
+from unmoor.model.observation import Answer, Asked
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.selection import Selection, empty_selectors, wish_of
 from unmoor.model.snapshot import View
@@ -37,18 +37,13 @@ class PoolClass(msgspec.Struct, frozen=True):
             tuple(types), self.node_class, self.selection, self.settings
         )
 
-    def explain_unusable(
-        self, resolved: Sized, listed: Sized
-    ) -> tuple[str, str] | None:
+    def explain_unusable(self, resolved: Sized, listed: Sized) -> tuple[str, str] | None:
         """Return problem and remedy if the class launches none of the cloud's ``listed`` types."""
         if self.problem:
             return self.problem, self.remedy
         if listed and not resolved:
-            return (
-                f"node class {self.node_class.name} has no instance type with both an image and "
-                "a subnet in a zone that offers it",
-                "select other images or subnets",
-            )
+            problem = f"no instance type suits the images and subnets of {self.node_class.name}"
+            return problem, "select other images or subnets"
         return None
 
 
@@ -146,11 +141,9 @@ def _referenced_name(provisioner: Provisioner) -> str:
 
 def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
     """The last successful discovery; after a restart, the one in the template's status."""
-    subject = wish_of(template).subject
-    for asked in (Asked.SELECTION, Asked.LAST_SELECTION):
-        if (answer := view.answer(asked, subject)) is not None and answer.result is not None:
-            selection: Selection = answer.result
-            return selection
+    answer: Answer[Selection] | None = view.answer(Asked.SELECTION, wish_of(template).subject)
+    if answer is not None and (selection := answer.result or answer.previous) is not None:
+        return selection
     status = template.status
     if status.subnets is None:
         return None

@@ -19,6 +19,7 @@ from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
+from unmoor.engine import node_classes
 from unmoor.lifecycle import conditions, whereabouts
 from unmoor.lifecycle.effects import (
     AnyEffect,
@@ -31,7 +32,7 @@ from unmoor.lifecycle.effects import (
     say,
 )
 from unmoor.lifecycle.step import Step, spoken
-from unmoor.model import names, node_class, resources
+from unmoor.model import names, resources
 from unmoor.model.instance import CloudInstance, LaunchRequest, OfferingName
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import MACHINE_LAUNCHED, Machine
@@ -40,10 +41,9 @@ from unmoor.model.money import UNKNOWN, usd
 from unmoor.model.observation import Asked, Problem, ProblemKind
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, RequirementError
-from unmoor.model.selection import wish_of
 from unmoor.model.snapshot import View
 from unmoor.model.validation import Findings
-from unmoor.policy import heartbeat, made_from, no_shows, stock
+from unmoor.policy import heartbeat, no_shows, stock
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MESSAGE_CHARS_MAX = 300
@@ -208,7 +208,7 @@ def _launch(
         first = findings.errors[0]
         return _invalid(machine, first.field, f"{first.problem}; {first.remedy}")
     provisioner = view.provisioner(machine.provisioner_name)
-    template = None if provisioner is None else made_from.template_of(view, provisioner)
+    node_class = node_classes.for_machine(view, machine).node_class
     request = LaunchRequest(
         token=token,
         cluster=view.identity.cluster,
@@ -220,8 +220,9 @@ def _launch(
         labels=machine.metadata.labels,
         tags={names.PROVISIONER_NAME: machine.provisioner_name},
         avoid=avoid,
-        template=None if template is None else wish_of(template),
-        node_class=node_class.from_template(template, spec.kubelet),
+        template=node_class.selectors,
+        node_class=node_class,
+        settings=view.settings.aws,
         taints=(*spec.taints, *spec.startup_taints),
     )
     launch = Launch(

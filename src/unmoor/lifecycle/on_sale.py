@@ -5,13 +5,13 @@ Must not: use the answer.
 
 from __future__ import annotations
 
-from unmoor.lifecycle.effects import Observe
 from unmoor.engine import node_classes
+from unmoor.lifecycle.effects import Observe
 from unmoor.model.kinds import PROVISIONERS
-from unmoor.model.node_template import validate
-from unmoor.model.selection import wish_of
 from unmoor.model.moment import Moment
+from unmoor.model.node_template import validate
 from unmoor.model.observation import Asked
+from unmoor.model.selection import wish_of
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 

@@ -22,8 +22,8 @@ from typing import Any
 import msgspec
 
 from unmoor.engine import blame, node_classes
-from unmoor.engine.node_classes import PoolClass
 from unmoor.engine.limits import left_by
+from unmoor.engine.node_classes import PoolClass
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.effects import (
     AnyEffect,

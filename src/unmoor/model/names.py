@@ -216,6 +216,8 @@ AUTO_MODE_LABEL_PREFIX = f"{AUTO_MODE_GROUP}/instance-"
 """EKS Auto Mode puts the instance labels under this prefix."""
 COMPUTE_TYPE = f"{AUTO_MODE_GROUP}/compute-type"
 AUTO_MODE = "auto"
+AUTO_MODE_CLASS = f"{AUTO_MODE_GROUP}/nodeclass"
+EC2_NODE_CLASS = f"{AWS_GROUP}/ec2nodeclass"
 ZONE_ID = "topology.k8s.aws/zone-id"
 SPOT_LABELS = {
     "eks.amazonaws.com/capacityType": "SPOT",
@@ -273,6 +275,9 @@ RESTRICTED_TAGS: frozenset[str] = frozenset((PROVISIONER_NAME, KARPENTER_MANAGED
 NAME_LIMIT_CHARS = 63
 PREFIX_LIMIT_CHARS = 253
 
+_TYPE_LABEL = re.compile(
+    r"(karpenter\.(k8s\.[a-z]+|azure\.com)|eks\.amazonaws\.com)/(instance|sku)-[-a-z]+"
+)
 _NAME = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]*[A-Za-z0-9])?")
 _PREFIX = re.compile(r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*[a-z0-9])?)*")
 
@@ -285,6 +290,11 @@ def normalised(key: str) -> str:
 def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels also under their older names, as kubelet, cloud and CSI driver set them."""
     return {**labels, **{old: labels[new] for old, new in LABEL_ALIASES.items() if new in labels}}
+
+
+def describes_type(key: str) -> bool:
+    """True for a label by which a provider of Karpenter describes a node's instance type."""
+    return _TYPE_LABEL.fullmatch(key) is not None
 
 
 def capacity_type_in(labels: Mapping[str, str]) -> str:

@@ -130,7 +130,7 @@ def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None)
     """
     node_class = from_template(template, provisioner.spec.kubelet_configuration)
     imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))
-    is_os_open = template is None or node_class.launch_template
+    is_os_open = template is None or bool(node_class.launch_template)
     is_os_open = is_os_open or node_class.ami_family == CUSTOM_AMI_FAMILY
     return msgspec.structs.replace(
         node_class,

@@ -225,6 +225,4 @@ def _without_the_same(
 def _dearest(simulation: Simulation, machine: NewMachine) -> float:
     """What the machine may cost: the cheapest of its types, at the dearest offering."""
     types = simulation.types_for(machine.provisioner)
-    return min(
-        worst_price(types[name], machine.requirements) for name in machine.instance_types
-    )
+    return min(worst_price(types[name], machine.requirements) for name in machine.instance_types)

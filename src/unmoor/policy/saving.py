@@ -24,7 +24,13 @@ def saving_usd_per_h(view: View, command: Command) -> float | None:
     sold = {pool: stock.for_pool(view, pool) for pool in pools}
     before = Costs(view).of_nodes(filter(None, (view.node(one.name) for one in command.nodes)))
     after = sum(
-        min((worst_price(sold[one.provisioner][name], one.requirements) for name in one.instance_types), default=inf)
+        min(
+            (
+                worst_price(sold[one.provisioner][name], one.requirements)
+                for name in one.instance_types
+            ),
+            default=inf,
+        )
         for one in command.replacements
     )
     return before - after if before is not None and isfinite(after) else None

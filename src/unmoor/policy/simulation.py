@@ -173,7 +173,9 @@ class Simulation:
 
     def template_for(self, provisioner: str) -> Template | None:
         """Return the template of a provisioner's next machine."""
-        return next((pool for pool in self.scene.templates if pool.provisioner == provisioner), None)
+        return next(
+            (pool for pool in self.scene.templates if pool.provisioner == provisioner), None
+        )
 
     def types_for(self, provisioner: str) -> Mapping[str, InstanceType]:
         """Return the types by name, as the node class of this provisioner makes them."""

@@ -29,7 +29,8 @@ _VERBATIM = re.compile(
     r"requests|limits|capacity|allocatable|overhead|allocatedResources|(kube|system)Reserved|"
     r"eviction\w+|budgets|(consolidate|expire)After|terminationGracePeriod|m(in|axUn)[aA]vailable|"
     r"maxSurge|resourceVersion|\w+(Time|Timestamp|At|Since|PerHour)|timeAdded|zone|capacityType|"
-    r"instanceTypes?|volumeSize|metadataOptions|alias|driver|attacher"
+    r"instanceTypes?|volumeSize|metadataOptions|alias|driver|attacher|"
+    r"deviceName|zoneID|size"
 )
 _ENUMERATION = re.compile(
     r"kind|type|status|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
@@ -48,15 +49,14 @@ _KEPT_VALUES = {
     "apiVersion": {one.api_version for one in READ.values()} | {"karpenter.sh/v1beta1"},
 }
 _DESCRIPTIVE_LABELS = {
-    *(names.WELL_KNOWN_LABELS - {names.PROVISIONER_NAME}),
+    *(names.PROVIDER_LABELS - {names.PROVISIONER_NAME}),
     *names.LABEL_ALIASES,
-    *node_groups.SPOT_LABELS,
+    *names.SPOT_LABELS,
     names.INITIALIZED,
     names.REGISTERED,
     names.OBSERVED,
 }
 """Key and value stay."""
-_OF_INSTANCE_TYPE = re.compile(r"karpenter\.(k8s\.[a-z]+|azure\.com)/instance-[-a-z]+")
 _KNOWN_KEYS = {
     *_DESCRIPTIVE_LABELS,
     *node_groups.GROUP_LABELS,
@@ -68,6 +68,8 @@ _KNOWN_KEYS = {
     names.UNINITIALIZED,
     names.EXCLUDE_FROM_LOAD_BALANCERS,
     names.GPU,
+    names.AUTO_MODE_CLASS,
+    names.EC2_NODE_CLASS,
     "DeletionCandidateOfClusterAutoscaler",
     "metadata.name",
     "kubernetes.io/metadata.name",
@@ -200,7 +202,7 @@ class Anonymiser:
         return made
 
     def _is_of_type(self, key: str) -> bool:
-        return key in self._of_types or bool(_OF_INSTANCE_TYPE.fullmatch(key))
+        return key in self._of_types or names.describes_type(key)
 
     def _key(self, key: str) -> str:
         if key in _KNOWN_KEYS or _SYSTEM_KEY.fullmatch(key) or self._is_of_type(key):
@@ -213,6 +215,7 @@ class Anonymiser:
         is_kept = (
             key in _DESCRIPTIVE_LABELS
             or (key == TAINT.key and value == TAINT.value)
+            or (key, value) == (names.COMPUTE_TYPE, names.AUTO_MODE)
             or node_groups.SERVERLESS_LABELS.get(key) == value
             or (key in self._compared and requirement.integer(value) is not None)
             or self._is_of_type(key)

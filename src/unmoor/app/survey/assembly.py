@@ -16,10 +16,11 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.app.survey import adoption, files, gaps, karpenter, node_groups
+from unmoor.app.survey import adoption, files, gaps, karpenter, node_classes, node_groups
 from unmoor.app.survey.inventory import Inventory
 from unmoor.app.survey.offerings import Prices
 from unmoor.app.survey.result import Controller, Survey
+from unmoor.engine.node_classes import AWS_SCHEME
 from unmoor.model import kinds, names, settings
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.instance import InstanceType
@@ -106,16 +107,23 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         for node in store.sorted(kinds.NODES):
             adoption.put(store, node_groups.with_standard_labels(node))
     offer, about_prices = prices.offer(
-        store.sorted(kinds.NODES), is_ours=is_ours, progress=found.progress
+        store.sorted(kinds.NODES),
+        is_ours=is_ours,
+        subnets=tuple(node_classes.subnets_in(found)),
+        progress=found.progress,
     )
     store.record(Asked.INSTANCE_TYPES, store.identity.scheme, Answer(moment, offer.types))
     if is_ours:
         notes = [about_our_name(store)]
+        for pool in store.sorted(kinds.PROVISIONERS) if store.identity.scheme == AWS_SCHEME else ():
+            adoption.put(store, node_classes.annotate_unread(found, pool))
         if found.objects["NodePool"]:
             notes.append("unmoor runs this cluster, and leaves the nodes of its NodePools alone")
     else:
         notes = [] if controller is Controller.NONE else [controller_note(controller)]
         notes += _convert(found, store, offer.types, has_pools=has_pools)
+        for pool in store.sorted(kinds.PROVISIONERS):
+            adoption.put(store, node_classes.annotate(found, store, pool, offer.types))
         adoption.set_conditions(store, moment)
     if found.ignored:
         ignored = joined(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 from unmoor.app.survey.inventory import READ, Inventory
 from unmoor.app.survey.result import Unread
+from unmoor.app.survey.v1 import NODE_POOLS
 from unmoor.model import kinds, names, resources
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
@@ -40,8 +41,8 @@ HIDES_DETAIL = {
     "StatefulSet": "replica counts",
     "Deployment": "replica counts",
     "Job": "which jobs have finished",
-    "AWSNodeTemplate": "images and networks of new nodes",
-    "EC2NodeClass": "images and networks of new nodes",
+    "AWSNodeTemplate": "the disks, images and zones of new nodes",
+    "EC2NodeClass": "the kubelet settings, disks, images and zones of new nodes",
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }
@@ -74,6 +75,7 @@ def _expected(found: Inventory) -> Iterator[str]:
             yield from ("NodePool", "NodeClaim")
         elif node.provisioner_name:
             yield from ("Provisioner", "Machine")
+    yield from (pool.spec.template.spec.node_class_ref.kind for pool in found.sorted(NODE_POOLS))
     for pod in found.objects["Pod"].values():
         if (owner := pod.metadata.controller) is not None:
             yield owner.kind

@@ -23,7 +23,13 @@ from unmoor.model.base import Object, annotated, with_meta
 from unmoor.model.instance import InstanceType
 from unmoor.model.machine import READY, Machine, MachineSpec, MachineStatus, TemplateRef
 from unmoor.model.moment import rfc3339
-from unmoor.model.node_template import AMI_FAMILIES, AWSNodeTemplate, AWSNodeTemplateSpec
+from unmoor.model.node_template import (
+    AMI_FAMILIES,
+    AWSNodeTemplate,
+    AWSNodeTemplateSpec,
+    AWSNodeTemplateStatus,
+    BlockDeviceMapping,
+)
 from unmoor.model.provisioner import Consolidation, Limits, Provisioner, ProvisionerSpec
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
@@ -34,6 +40,7 @@ from unmoor.runtime.store import Store
 NEVER = "Never"
 WHEN_EMPTY = "WhenEmpty"
 CONSOLIDATING = ("WhenEmptyOrUnderutilized", "WhenUnderutilized", "Balanced")
+_EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
 _CONDITIONS = {READY: READY} | {
     one: f"Machine{one}"
     for one in ("Launched", "Registered", "Initialized", "Drifted", "Empty", "Expired")
@@ -98,7 +105,8 @@ def provisioner_of(
     is_off = after_s is None or pool.spec.replicas is not None
     policy = NEVER if is_off else disruption.consolidation_policy
     expire_after = template.spec.expire_after or disruption.expire_after
-    node_class = found.objects["EC2NodeClass"].get(("", template.spec.node_class_ref.name))
+    ref = _template_ref(template.spec.node_class_ref)
+    node_class = None if ref.kind else found.objects["EC2NodeClass"].get(("", ref.name))
     requirements, labels = _pool_requirements(found, pool, types)
     spec = ProvisionerSpec(
         annotations=template.metadata.annotations | _deadline(found, pool, template.spec),
@@ -106,7 +114,7 @@ def provisioner_of(
         startup_taints=template.spec.startup_taints,
         requirements=requirements,
         kubelet_configuration=template.spec.kubelet or (node_class and node_class.spec.kubelet),
-        provider_ref=_template_ref(template.spec.node_class_ref),
+        provider_ref=ref,
         ttl_seconds_after_empty=after_s if policy == WHEN_EMPTY else None,
         ttl_seconds_until_expired=_seconds(found, pool, "expireAfter", expire_after),
         limits=_limits(found, pool),
@@ -122,7 +130,15 @@ def provisioner_of(
         annotations[names.CONSOLIDATE_AFTER] = disruption.consolidate_after
     meta = replace(pool.metadata, name=_provisioner_name(found, pool.name))
     made = annotated(Provisioner(metadata=meta, spec=spec), annotations)
-    return with_node_labels(made, labels | template.metadata.labels | {names.NODE_POOL: pool.name})
+    labels |= template.metadata.labels | _class_labels(template.spec.node_class_ref)
+    return with_node_labels(made, labels | {names.NODE_POOL: pool.name})
+
+
+def _class_labels(ref: TemplateRef) -> dict[str, str]:
+    """The labels that a node gets from its node class."""
+    if ref.kind == v1.AUTO_MODE_CLASSES.kind:
+        return {names.AUTO_MODE_CLASS: ref.name, names.COMPUTE_TYPE: names.AUTO_MODE}
+    return {names.EC2_NODE_CLASS: ref.name} if ref.kind == v1.NODE_CLASSES.kind else {}
 
 
 def _report_unsupported(found: Inventory, pool: v1.NodePool) -> None:
@@ -182,24 +198,57 @@ def _is_restricted(one: NodeSelectorRequirement) -> bool:
     return bool(names.restricted_label_problem(names.normalised(one.key)))
 
 
+def _is_unmodelled(key: str) -> bool:
+    """True for a label that a cloud provider sets and that the engine does not derive."""
+    domain = names.domain_of(key)
+    is_providers = domain.startswith("karpenter.") and domain != names.KARPENTER_GROUP
+    is_providers = is_providers or key.startswith(names.AUTO_MODE_LABEL_PREFIX)
+    return is_providers and key not in names.PROVIDER_LABELS
+
+
+def _types_known_to_satisfy(
+    found: Inventory, pool: v1.NodePool, wanted: Requirement, types: Sequence[InstanceType]
+) -> tuple[str, ...]:
+    """Go by a type's own label, else by the pool's nodes of that type."""
+    nodes = (node for node in found.objects["Node"].values() if _pool_of(node) == pool.name)
+    labelled = (node.metadata.labels for node in nodes)
+    seen = {
+        labels.get(names.INSTANCE_TYPE)
+        for labels in labelled
+        if wanted.allows(labels.get(wanted.key))
+    }
+    may_lack = wanted.may_be_absent and not names.describes_type(wanted.key)
+    return tuple(
+        kind.name
+        for kind in types
+        if (
+            wanted.allows(kind.labels[wanted.key])
+            if wanted.key in kind.labels
+            else may_lack or kind.name in seen
+        )
+    )
+
+
 def _pool_requirements(
     found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
 ) -> tuple[tuple[NodeSelectorRequirement, ...], dict[str, str]]:
     """A key that v1alpha5 does not allow becomes a list of instance types, or a node label."""
     kept, labels = [], {}
+    given = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
     for one in map(_requirement, pool.spec.template.spec.requirements):
         try:
             wanted = Requirement.of(one.key, one.operator, one.values)
         except RequirementError:
             wanted = None  # the Provisioner is then invalid, and says why
-        if wanted is None or not _is_restricted(one):
-            kept.append(one)
-        elif one.key.startswith(names.INSTANCE_LABEL_PREFIX):
-            known = (kind for kind in types if one.key in kind.labels)
-            allowed = [kind.name for kind in known if wanted.allows(kind.labels[one.key])]
-            values = tuple(allowed or ["none"])
+        if wanted is not None and wanted.allows(given.get(one.key)) and one.key in given:
+            labels[one.key] = given[one.key]
+        elif wanted is not None and _is_unmodelled(one.key):
+            values = _types_known_to_satisfy(found, pool, wanted, types) or ("none",)
             kept.append(NodeSelectorRequirement(names.INSTANCE_TYPE, requirement.IN, values))
+            labels |= {one.key: wanted.only_value} if wanted.only_value is not None else {}
             found.report(pool, f"{one}: only instance types known to satisfy it are launched")
+        elif wanted is None or not _is_restricted(one):
+            kept.append(one)
         elif wanted.only_value is not None:
             labels[one.key] = wanted.only_value
         else:
@@ -243,8 +292,8 @@ def _machine(found: Inventory, claim: v1.NodeClaim, store: Store) -> Machine:
 
 def _template(node_class: v1.EC2NodeClass) -> AWSNodeTemplate:
     spec, status = node_class.spec, node_class.status
-    alias = next((one.alias for one in spec.ami_selector_terms if one.alias), "")
-    said = (spec.ami_family or alias.partition("@")[0]).lower()
+    # Windows2025 differs from Windows2022 only in its build label, which `Imported` carries.
+    alias, said = spec.alias, spec.family.replace("windows2025", "windows2022")
     fields = {name: getattr(spec, name) for name in AWSNodeTemplateSpec.__struct_fields__}
     fields["ami_family"] = next((one for one in AMI_FAMILIES if one.lower() == said), None)
     for name, terms, resolved in (
@@ -253,8 +302,15 @@ def _template(node_class: v1.EC2NodeClass) -> AWSNodeTemplate:
         ("ami_selector", () if alias else spec.ami_selector_terms, status.amis),
     ):
         fields[name] = _selector(terms, (one.id for one in resolved or ()))
-    meta = replace(node_class.metadata, finalizers=())
-    return AWSNodeTemplate(metadata=meta, spec=AWSNodeTemplateSpec(**fields), status=status)
+    fields["block_device_mappings"] = tuple(
+        BlockDeviceMapping(mapping.device_name, mapping.ebs)
+        for mapping in spec.block_device_mappings
+    )
+    return AWSNodeTemplate(
+        metadata=replace(node_class.metadata, finalizers=()),
+        spec=AWSNodeTemplateSpec(**fields),
+        status=AWSNodeTemplateStatus(status.subnets, status.security_groups, status.amis),
+    )
 
 
 def _selector(terms: Sequence[v1.SelectorTerm], resolved: Iterable[str]) -> dict[str, str]:

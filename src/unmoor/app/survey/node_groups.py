@@ -38,15 +38,7 @@ GROUP_LABELS = (
 )
 """The first of these that a node has names its group."""
 UNGROUPED = "ungrouped"
-SPOT_LABELS = {
-    "eks.amazonaws.com/capacityType": "SPOT",
-    "cloud.google.com/gke-spot": "true",
-    "cloud.google.com/gke-preemptible": "true",
-    "kubernetes.azure.com/scalesetpriority": "spot",
-    "node-role.kubernetes.io/spot-worker": "true",
-    "node.kubernetes.io/lifecycle": "spot",
-}
-SERVERLESS_LABELS = {"eks.amazonaws.com/compute-type": "fargate", "type": "virtual-kubelet"}
+SERVERLESS_LABELS = {names.COMPUTE_TYPE: "fargate", "type": "virtual-kubelet"}
 CONTROL_PLANE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
 _CLOUD_NAMES = (
     r"GROUP|eks-GROUP-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|aks-GROUP-[0-9]+-vmss|"
@@ -56,6 +48,7 @@ _REQUIRED = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
 _NOT_INHERITED = {
     *_REQUIRED,
     *names.LABEL_ALIASES,
+    *(names.PROVIDER_LABELS - names.WELL_KNOWN_LABELS),
     names.HOSTNAME,
     names.INITIALIZED,
     names.REGISTERED,
@@ -72,8 +65,7 @@ def with_standard_labels(node: Node) -> Node:
     """Add the capacity type, and the stable names of deprecated labels, where they are missing."""
     labels = node.metadata.labels
     added = {new: labels[old] for old, new in names.LABEL_ALIASES.items() if old in labels}
-    is_spot = not labels.items().isdisjoint(SPOT_LABELS.items())
-    added[names.CAPACITY_TYPE] = names.SPOT if is_spot else names.ON_DEMAND
+    added[names.CAPACITY_TYPE] = names.capacity_type_in(labels)
     return with_meta(node, labels=added | labels)
 
 

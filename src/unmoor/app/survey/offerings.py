@@ -9,7 +9,7 @@ Must not: invent a price.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -24,7 +24,8 @@ from unmoor.engine.places import capacity_of
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.node import Node
-from unmoor.model.prices import CAPACITY_TYPES
+from unmoor.model.node_template import Subnet
+from unmoor.model.prices import CAPACITY_TYPES, PriceBook
 from unmoor.model.quantity import QuantityError
 from unmoor.model.wording import counted, named
 
@@ -74,30 +75,34 @@ class Prices:
         nodes: Sequence[Node],
         *,
         is_ours: bool,
+        subnets: Sequence[Subnet] = (),
         progress: Callable[[str], None] = lambda _: None,
     ) -> tuple[ClusterOffer, list[str]]:
         """Return what is on sale for a cluster with these nodes, and notes about the prices."""
         is_simulated = is_ours and not any(node.provider_id.startswith("aws:") for node in nodes)
         book, is_bundled = self._book, self._has_catalogue
         notes: list[str] = []
+        zone_ids = _find_zones(nodes, subnets)
+        zones = tuple(zone_ids)
         if self._cloud is not None:
             listing = self._cloud.read(nodes, progress)
-            base, is_simulated = _only_in_zones(listing.types, _values(nodes, names.ZONE)), False
+            base, is_simulated = _only_in_zones(listing.types, zones), False
             book = self._read_book(base=listing.book)
             is_bundled = listing.book.name == catalogue.list_name()
             notes += listing.warnings
         elif is_simulated:
             base = catalogue.ec2_types() if self._has_catalogue else ()
         else:
-            zones = _values(nodes, names.ZONE)
             bundled = catalogue.all_ec2_types() if self._has_catalogue else ()
             base = tuple(_in_zones(kind, zones) for kind in bundled)
         if not is_simulated:
-            base = _for_cluster(base, nodes)
+            base = _for_cluster(base, nodes, zones)
         by_name = {one.name: one for one in (*book.applied(base), *self._types)}
         types = tuple(by_name[name] for name in sorted(by_name))
         if not is_simulated:
             types = tuple(_labelled(types, nodes))
+            if any(zone_ids.values()):
+                types = tuple(_with_zone_ids(kind, zone_ids) for kind in types)
         books = [one.price_book for one in self._types[:1]]
         books += [book.full_name] if self._has_catalogue else []
         unpriced = [node for node in nodes if not _is_priced(node, by_name)]
@@ -107,8 +112,20 @@ class Prices:
         away = tuple(region for region in _values(nodes, names.REGION) if home and region != home)
         if away:
             notes.append(f"catalogue prices are those of {home}, not of {named(away)}")
+        if is_bundled or self._cloud is not None:
+            notes += self._windows_notes(nodes, by_name, book)
         name = UNKNOWN if is_unknown else ", the rest ".join(books)
         return ClusterOffer(types, name, home if away else ""), notes
+
+    def _windows_notes(
+        self, nodes: Sequence[Node], types: dict[str, InstanceType], book: PriceBook
+    ) -> Iterator[str]:
+        windows = [node for node in nodes if node.metadata.labels.get(names.OS) == names.WINDOWS]
+        if book.rest and (priced := sum(_is_priced(node, types) for node in windows)):
+            yield (
+                f"Linux prices are used for {counted(priced, 'Windows node')}: the Windows "
+                "license is in no cost or saving"
+            )
 
     def _notes(self, types: Sequence[InstanceType], unpriced: Sequence[Node]) -> Iterator[str]:
         if unpriced:
@@ -128,12 +145,13 @@ def _values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
 def _is_priced(node: Node, types: dict[str, InstanceType]) -> bool:
     labels = node.metadata.labels
     kind = types.get(labels.get(names.INSTANCE_TYPE, ""))
-    where = (labels.get(names.ZONE), labels.get(names.CAPACITY_TYPE))
+    where = (labels.get(names.ZONE), names.capacity_type_in(labels))
     sold = kind.offerings if kind is not None else ()
     return any(one.price_usd_per_h for one in sold if (one.zone, one.capacity_type) == where)
 
 
-def _by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
+def group_by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
+    """Group nodes by their instance type label."""
     found: dict[str, list[Node]] = {}
     for node in nodes:
         if name := node.metadata.labels.get(names.INSTANCE_TYPE):
@@ -141,8 +159,24 @@ def _by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
     return found
 
 
-def _for_cluster(listed: Sequence[InstanceType], nodes: Sequence[Node]) -> tuple[InstanceType, ...]:
-    seen, zones = _by_type(nodes), _values(nodes, names.ZONE)
+def _find_zones(nodes: Sequence[Node], subnets: Sequence[Subnet]) -> dict[str, str]:
+    """The zones that have a node or a subnet, sorted, each with its id or ""."""
+    labelled = (node.metadata.labels for node in nodes)
+    pairs = {(labels.get(names.ZONE, ""), labels.get(names.ZONE_ID, "")) for labels in labelled}
+    pairs |= {(subnet.zone, subnet.zone_id) for subnet in subnets}
+    return {zone: zone_id for zone, zone_id in sorted(pairs) if zone}
+
+
+def _with_zone_ids(kind: InstanceType, zones: Mapping[str, str]) -> InstanceType:
+    offerings = (replace(sold, zone_id=zones.get(sold.zone, "")) for sold in kind.offerings)
+    return replace(kind, offerings=tuple(offerings))
+
+
+def _for_cluster(
+    listed: Sequence[InstanceType], nodes: Sequence[Node], zones: Sequence[str]
+) -> tuple[InstanceType, ...]:
+    """Add the types that only nodes have. Their devices are learnt per pool (``node_classes``)."""
+    seen = group_by_type(nodes)
     is_ec2 = any(one.name in seen for one in listed) or all(
         node.provider_id.startswith("aws:") for node in nodes
     )
@@ -150,7 +184,9 @@ def _for_cluster(listed: Sequence[InstanceType], nodes: Sequence[Node]) -> tuple
     for name, those in seen.items():
         labels = those[0].metadata.labels
         arch = labels.get(names.ARCH, "amd64")
-        known = types.get(name) or InstanceType(
+        if name in types:
+            continue
+        bare = InstanceType(
             name=name,
             arch=arch,
             capacity=capacity_of(those[0], None),
@@ -164,9 +200,8 @@ def _for_cluster(listed: Sequence[InstanceType], nodes: Sequence[Node]) -> tuple
                 names.OS: labels.get(names.OS, "linux"),
             },
         )
-        types[name] = replace(
-            known, allocatable=_least_allocatable(known, those) or known.allocatable
-        )
+        least = least_allocatable(bare, those)
+        types[name] = replace(bare, allocatable={k: v for k, v in least.items() if "/" not in k})
     return tuple(types.values())
 
 
@@ -191,7 +226,7 @@ def _in_zones(one: InstanceType, zones: Sequence[str]) -> InstanceType:
     return replace(one, offerings=offerings or one.offerings)
 
 
-def _least_allocatable(known: InstanceType, nodes: Sequence[Node]) -> dict[str, int]:
+def least_allocatable(known: InstanceType, nodes: Sequence[Node]) -> dict[str, int]:
     """A resource that the catalogue does not promise counts only if every Ready node has it."""
     least: dict[str, int] = {}
     ready: list[dict[str, int]] = []
@@ -216,9 +251,9 @@ def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[
         name: {
             key: value
             for key, value in max((node.metadata.labels for node in those), key=len).items()
-            if key.startswith("karpenter.") and "/instance-" in key
+            if key.startswith("karpenter.") and names.describes_type(key)
         }
-        for name, those in _by_type(nodes).items()
+        for name, those in group_by_type(nodes).items()
     }
     cpu_keys = sorted(
         {key for one in seen.values() for key in one if key.endswith("/instance-cpu")}

@@ -11,7 +11,7 @@ from copy import copy
 
 from msgspec.structs import replace
 
-from unmoor.app.survey import adoption, karpenter, v1
+from unmoor.app.survey import adoption, karpenter, node_classes, v1
 from unmoor.app.survey.assembly import consolidation_hint
 from unmoor.app.survey.result import Survey
 from unmoor.lifecycle import disruption_conditions
@@ -84,5 +84,6 @@ def _converted(survey: Survey, pool: v1.NodePool) -> tuple[provisioner.Provision
     found = copy(survey.unconverted)
     found.left_out = []
     made = karpenter.provisioner_of(found, pool, survey.types)
+    made = node_classes.annotate(found, survey.store, made, survey.types)
     reported = (f"{one.object}: {one.problem}" for one in found.left_out)
     return made, [*reported, *map(str, provisioner.validate(made))]

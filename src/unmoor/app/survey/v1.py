@@ -9,12 +9,16 @@ from datetime import datetime
 
 from msgspec import field
 
-from unmoor.model.base import Object, Struct
+from unmoor.model.base import Condition, Object, Struct
 from unmoor.model.kinds import Resource
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.machine import MachineStatus, ResourceRequirements, TemplateRef
-from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP
-from unmoor.model.node_template import AWSNodeTemplateSpec, AWSNodeTemplateStatus
+from unmoor.model.names import AUTO_MODE_GROUP, AWS_GROUP, KARPENTER_GROUP
+from unmoor.model.node_template import (
+    AWSNodeTemplateSpec,
+    AWSNodeTemplateStatus,
+    BlockDeviceMapping,
+)
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.taint import Taint
 from unmoor.model.workload import TemplateMeta
@@ -104,6 +108,18 @@ class SelectorTerm(Struct):
     alias: str = ""
 
 
+class RootedMapping(BlockDeviceMapping):
+    """``root_volume`` marks the volume that holds the kubelet's directory."""
+
+    root_volume: bool | None = None
+
+
+class NodeClassStatus(AWSNodeTemplateStatus):
+    """An AWSNodeTemplate's status, with conditions."""
+
+    conditions: tuple[Condition, ...] = ()
+
+
 class EC2NodeClassSpec(AWSNodeTemplateSpec):
     """An AWSNodeTemplate's fields, with terms in place of selectors."""
 
@@ -111,16 +127,56 @@ class EC2NodeClassSpec(AWSNodeTemplateSpec):
     security_group_selector_terms: tuple[SelectorTerm, ...] = ()
     ami_selector_terms: tuple[SelectorTerm, ...] = ()
     kubelet: KubeletConfiguration | None = None
+    block_device_mappings: tuple[RootedMapping, ...] = ()
+    instance_store_policy: str = ""
+
+    @property
+    def alias(self) -> str:
+        """The ``family@version`` of its image, "" when other terms select it."""
+        return next((term.alias for term in self.ami_selector_terms if term.alias), "")
+
+    @property
+    def family(self) -> str:
+        """The AMI family in lower case, from ``amiFamily`` or the alias."""
+        return (self.ami_family or self.alias.partition("@")[0]).lower()
 
 
 class EC2NodeClass(Object):
     """The successor of AWSNodeTemplate."""
 
     spec: EC2NodeClassSpec = EC2NodeClassSpec()
-    status: AWSNodeTemplateStatus = AWSNodeTemplateStatus()
+    status: NodeClassStatus = NodeClassStatus()
+
+
+class EphemeralStorage(Struct):
+    """The data volume of an EKS Auto Mode node."""
+
+    size: str | int | float | None = None
+
+
+class AutoModeClassSpec(Struct):
+    """The fields that change a node's resources."""
+
+    ephemeral_storage: EphemeralStorage = EphemeralStorage()
+
+
+class AutoModeClassStatus(Struct):
+    """Its readiness."""
+
+    conditions: tuple[Condition, ...] = ()
+
+
+class AutoModeClass(Object):
+    """The NodeClass of EKS Auto Mode."""
+
+    spec: AutoModeClassSpec = AutoModeClassSpec()
+    status: AutoModeClassStatus = AutoModeClassStatus()
 
 
 NODE_POOLS = Resource("NodePool", "nodepools", KARPENTER_GROUP, "v1", False, NodePool)
 NODE_CLAIMS = Resource("NodeClaim", "nodeclaims", KARPENTER_GROUP, "v1", False, NodeClaim)
 NODE_CLASSES = Resource("EC2NodeClass", "ec2nodeclasses", AWS_GROUP, "v1", False, EC2NodeClass)
-RESOURCES = (NODE_POOLS, NODE_CLAIMS, NODE_CLASSES)
+AUTO_MODE_CLASSES = Resource(
+    "NodeClass", "nodeclasses", AUTO_MODE_GROUP, "v1", False, AutoModeClass
+)
+RESOURCES = (NODE_POOLS, NODE_CLAIMS, NODE_CLASSES, AUTO_MODE_CLASSES)

@@ -19,7 +19,14 @@ from unmoor.engine.bulk.numbering import Domains, Numbering
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.pricing import is_special, size_of
 from unmoor.engine.scene import Started, Template
-from unmoor.engine.sites import OF_NO_TYPE, OFFERING_KEYS, listed_values, offering_filter, offering_values, type_label
+from unmoor.engine.sites import (
+    OF_NO_TYPE,
+    OFFERING_KEYS,
+    listed_values,
+    offering_filter,
+    offering_values,
+    type_label,
+)
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType
 from unmoor.model.requirement import IN, Requirement, Requirements

@@ -14,11 +14,11 @@ from math import inf
 
 from msgspec.structs import replace
 
+from unmoor.engine import node_classes
 from unmoor.engine.plan import Plan
 from unmoor.engine.scene import Scene
 from unmoor.engine.scheduler.floor import Floor
 from unmoor.engine.scheduler.placing import best_node, musts_of
-from unmoor.engine import node_classes
 from unmoor.engine.sites import OF_OFFERINGS, types_left
 from unmoor.lifecycle import disruption_conditions, provisioning, registration
 from unmoor.lifecycle.planning import commands

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from unmoor.engine import node_classes
 from unmoor.engine.node_classes import PoolClass, lowest_volume_limits
 from unmoor.engine.places import filled, volume_room_of
-from unmoor.model.storage import CSINode, CSINodeDriver, CSINodeSpec, DriverRoom
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.pricing import expected_of
 from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
@@ -38,6 +37,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import hash_of
+from unmoor.model.storage import CSINode, CSINodeDriver, CSINodeSpec, DriverRoom
 from unmoor.policy import drain, made_from, stock
 from unmoor.policy.command import Command
 from unmoor.policy.ownership import is_our_machine
@@ -225,7 +225,9 @@ class Projection(View):
         self.launched[name] = self.initialize(machine, node)
         return self.launched[name]
 
-    def _add_csi_node(self, name: str, pool: str, pool_class: PoolClass, kind: InstanceType) -> None:
+    def _add_csi_node(
+        self, name: str, pool: str, pool_class: PoolClass, kind: InstanceType
+    ) -> None:
         """Record a new node's volume limits, so that later commands respect them."""
         if not self.all(kinds.CLAIMS):
             return

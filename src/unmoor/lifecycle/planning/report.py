@@ -163,7 +163,7 @@ def _node(first: Projection, node: Node, pods: Iterable[Pod], tenants: Tenants) 
         provisioner=node.provisioner_name,
         instance_type=labels.get(names.INSTANCE_TYPE, ""),
         zone=labels.get(names.ZONE, ""),
-        capacity_type=labels.get(names.CAPACITY_TYPE, ""),
+        capacity_type=names.capacity_type_in(labels),
         price_per_hour=first.price_of(node),
         cpu=room.get(cpu, 0),
         memory=room.get(memory, 0),
