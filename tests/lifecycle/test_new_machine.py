@@ -10,13 +10,15 @@ import pytest
 from tests import builders
 from tests.builders import machine
 from tests.engine.scenes import TYPES, as_object, instance_type
-from tests.lifecycle.pending import asked, homeless, planned, provisioner, the_one, waiting
+from tests.lifecycle.pending import asked, homeless, planned, provisioner, the_one, waiting, wanting
 from tests.lifecycle.rows import PROVISIONING
+from tests.lifecycle.test_node_template import FOUND
 from unmoor.lifecycle import new_machine
 from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import Machine
+from unmoor.model.node_template import Subnet
 from unmoor.model.snapshot import Unreadable, View
 from unmoor.model.static_hash import hash_of
 from unmoor.model.workload import DaemonSet
@@ -167,7 +169,12 @@ def test_t246_an_inline_description_is_kept_as_it_was() -> None:
         {"key": key, "operator": "DoesNotExist"}
         for key in (names.INSTANCE_CATEGORY, names.INSTANCE_GENERATION)
     ]
-    given = made_by(provider=inline, providerRef=None, requirements=any_type)
+    world = wanting(
+        waiting(), provisioner(provider=inline, providerRef=None, requirements=any_type)
+    )
+    world.selection = msgspec.structs.replace(FOUND, subnets=(Subnet(zone="test-zone-1"),))
+    world.run(PROVISIONING, for_s=2)
+    given = the_one(world)
 
     assert given.metadata.annotations[names.COMPATIBILITY_PROVIDER] == (
         '{"securityGroupSelector":{"a":"1"},"subnetSelector":{"a":"1","b":"2"}}'

@@ -16,7 +16,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -25,7 +25,9 @@ from unmoor.cloud import choice, simulated_account
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.plugins import CloudContext
 from unmoor.cloud.simulated_interruptions import SimulatedInterruptions
+from unmoor.engine.node_classes import volume_limits
 from unmoor.engine.pricing import Choice
+from unmoor.model import names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import (
     SIMULATED_SCHEME,
@@ -33,9 +35,11 @@ from unmoor.model.cluster import (
     UNAVAILABLE,
     Instance,
     InstanceSpec,
+    NodeOverrides,
 )
 from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, LaunchRequest
 from unmoor.model.kinds import INSTANCES
+from unmoor.model.node_model import resolve_types
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.selection import Selection, Wish
 from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, Query, Unreachable
@@ -90,7 +94,8 @@ class SimulatedCloud:
             return self._translate(known)
         settings = await _translated(self._settings)
         chosen = self._choose(request, settings)
-        body = _body(name, request, chosen, self._attached(request, chosen, settings))
+        attached = self._attached(request, chosen, settings)
+        body = _body(name, request, chosen, attached | self._overrides(request, chosen.type))
         answer = await _translated(lambda: self._create_or_find(name, body))
         return self._translate(answer)
 
@@ -159,6 +164,30 @@ class SimulatedCloud:
             "securityGroups": [one.id for one in found.security_groups],
         }
 
+    def _overrides(self, request: LaunchRequest, kind: InstanceType) -> dict[str, Any]:
+        """Record what the node class changes, for the kubelet that plays the instance."""
+        base, reported = self._types[kind.name], request.node_class.imported.volume_limits
+        overrides = NodeOverrides(
+            labels=None if kind.labels == base.labels else kind.labels,
+            capacity=None if kind.capacity == base.capacity else dict(kind.capacity),
+            allocatable=None if kind.allocatable == base.allocatable else dict(kind.allocatable),
+            volume_limits=volume_limits(request.node_class, reported).for_type(kind)
+            if reported
+            else {},
+        )
+        return {} if overrides == NodeOverrides() else {"node": msgspec.to_builtins(overrides)}
+
+    def _resolve(
+        self, request: LaunchRequest, settings: dict[str, str]
+    ) -> tuple[InstanceType, ...]:
+        """If no type has an image, images are left to ``_attached``, which names the problem."""
+        named = choice.named_types(self._types.values(), request)
+        found = (
+            Selection() if request.template is None else self._selected(request.template, settings)
+        )
+        resolve = partial(resolve_types, named, request.node_class, settings=request.settings)
+        return resolve(found) or resolve(Selection(subnets=found.subnets))
+
     async def _launched_before(self, name: str) -> Instance | None:
         """As long as this cannot be told, nobody knows what came of the token."""
         try:
@@ -171,7 +200,7 @@ class SimulatedCloud:
     def _choose(self, request: LaunchRequest, settings: dict[str, str]) -> Choice:
         stock_outs = choice.parse_stock_outs(settings.get(UNAVAILABLE, ""))
         try:
-            chosen = choice.choose(self._types.values(), request, stock_outs)
+            chosen = choice.choose(self._resolve(request, settings), request, stock_outs)
         except RequirementError as error:
             raise CloudError("invalid", str(error)) from error
         match chosen:
@@ -241,7 +270,7 @@ class SimulatedCloud:
 
     def _translate(self, instance: Instance) -> CloudInstance:
         spec = instance.spec
-        kind = self._types.get(spec.instance_type)
+        kind = spec.node.apply(self._types.get(spec.instance_type))
         labels = dict(spec.labels)
         if kind is not None:
             labels = choice.labels_of(
@@ -308,6 +337,7 @@ def _state(instance: Instance) -> InstanceState:
 
 
 def _body(name: str, request: LaunchRequest, chosen: Choice, attached: dict[str, Any]) -> JSON:
+    zone_id = chosen.offering.zone_id
     spec: dict[str, Any] = {
         "cluster": request.cluster,
         "token": request.token,
@@ -315,7 +345,7 @@ def _body(name: str, request: LaunchRequest, chosen: Choice, attached: dict[str,
         "instanceType": chosen.type.name,
         "zone": chosen.offering.zone,
         "capacityType": chosen.offering.capacity_type,
-        "labels": dict(request.labels),
+        "labels": request.labels | ({names.ZONE_ID: zone_id} if zone_id else {}),
         "tags": dict(request.tags),
         **attached,
     }

@@ -2,7 +2,7 @@
 
 The ConfigMap ``kube-system/unmoor-sim-cloud`` lists them under ``images``, ``subnets`` and
 ``securityGroups``, one a line: its id, then ``key=value`` words. ``name``, ``family`` and ``arch``
-of an image, ``zone`` of a subnet and ``name`` of a group are its own; all others are tags. A later
+of an image, ``zone`` and ``zoneID`` of a subnet and ``name`` of a group are not tags. A later
 image is a newer one. Where nothing is listed the account has one of each, which every selector by
 tags finds: a subnet in each zone, a group, and an image of each family.
 
@@ -58,7 +58,7 @@ def selected(data: Mapping[str, str], wish: Wish, zones: Iterable[str]) -> Selec
     groups = _things(data, SECURITY_GROUPS) or [Thing(DEFAULT_GROUP, is_every=True)]
     return Selection(
         subnets=tuple(
-            Subnet(id=one.id, zone=one.words.get("zone", ""))
+            Subnet(id=one.id, zone=one.words.get("zone", ""), zone_id=one.words.get("zoneID", ""))
             for one in subnets
             if one.suits(wish.subnets)
         ),

@@ -108,7 +108,7 @@ class Ahead:
                 pool = _Pool(pool_class, self._types)
                 self._restocked = {}
             self._pools[name] = pool
-            current = node_classes.volume_limits(pool_class, reported.get(name, {}))
+            current = node_classes.volume_limits(pool_class.node_class, reported.get(name, {}))
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
     def with_volume_limits(self, places: tuple[Place, ...]) -> tuple[Place, ...]:

@@ -9,8 +9,9 @@ import msgspec
 from unmoor.model import names, node_class, node_model
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import NODE_TEMPLATES
+from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
 from unmoor.model.machine import Machine
+from unmoor.model.node import Node
 from unmoor.model.node_class import NodeClass
 from unmoor.model.node_template import AWSNodeTemplate, validate
 from unmoor.model.observation import Answer, Asked
@@ -73,11 +74,11 @@ class VolumeLimits(msgspec.Struct, frozen=True):
         return all(count <= limits.get(driver, count) for driver, count in counts.items())
 
 
-def volume_limits(pool: PoolClass, reported: Mapping[str, Mapping[str, int]]) -> VolumeLimits:
+def volume_limits(built_from: NodeClass, reported: Mapping[str, Mapping[str, int]]) -> VolumeLimits:
     """Combine a node class with the limits that the pool's nodes report."""
-    if pool.node_class.imported.is_auto_mode:
+    if built_from.imported.is_auto_mode:
         return VolumeLimits(names.AUTO_MODE_EBS_DRIVER, 1, reported)
-    return VolumeLimits(names.EBS_DRIVER, node_model.count_extra_volumes(pool.node_class), reported)
+    return VolumeLimits(names.EBS_DRIVER, node_model.count_extra_volumes(built_from), reported)
 
 
 def lowest_volume_limits(
@@ -90,6 +91,16 @@ def lowest_volume_limits(
             known = lowest.setdefault(kind, {})
             known[driver] = min(limit, known.get(driver, limit))
     return lowest
+
+
+def reported_volume_limits(view: View, nodes: Iterable[Node]) -> dict[str, dict[str, int]]:
+    """Return ``VolumeLimits.reported`` for these nodes."""
+    csi_nodes = ((node.metadata.labels, view.get(CSI_NODES, node.name)) for node in nodes)
+    return lowest_volume_limits(
+        (labels.get(names.INSTANCE_TYPE, ""), csi_node.volume_limits)
+        for labels, csi_node in csi_nodes
+        if csi_node is not None
+    )
 
 
 def find_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
@@ -132,6 +143,15 @@ def for_machine(view: View, machine: Machine, pool: PoolClass | None = None) -> 
         return pool
     own = msgspec.structs.replace(pool.node_class, kubelet=kubelet)
     return msgspec.structs.replace(pool, node_class=own)
+
+
+def resolve_for_pool(view: View, provisioner: str) -> dict[str, InstanceType]:
+    """Return the cloud's types by name, as the node class of this provisioner makes them."""
+    answer = view.answer(Asked.INSTANCE_TYPES, view.identity.scheme)
+    types = answer.result or () if answer is not None else ()
+    if (owner := view.provisioner(provisioner)) is not None:
+        types = for_provisioner(view, owner).resolve(types)
+    return {kind.name: kind for kind in types}
 
 
 def _referenced_name(provisioner: Provisioner) -> str:

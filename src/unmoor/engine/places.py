@@ -213,6 +213,4 @@ def _readable(written: Quantities) -> tuple[dict[str, int], list[str]]:
 
 def volume_room_of(volumes: CSINode | None) -> dict[str, int]:
     """Return driver to the number of volumes; those that say none take as many as one likes."""
-    drivers = volumes.spec.drivers if volumes is not None else ()
-    counts = {one.name: one.allocatable.count for one in drivers if one.allocatable is not None}
-    return {name: count for name, count in counts.items() if count is not None}
+    return volumes.volume_limits if volumes is not None else {}

@@ -306,7 +306,7 @@ class Order:
         name = new_machine.name_for(view, provisioner.name, opener, self._taken)
         self._taken.add(name)
         self._names[planned.name] = name
-        sold = self._sold[provisioner.name]
+        sold = self._sold.get(provisioner.name, {})
         self.creates.append(new_machine.create(view, provisioner, planned, name, sold))
         made, pods = self._made.get(provisioner.name, Made()), planned.pods
         self._made[provisioner.name] = Made(

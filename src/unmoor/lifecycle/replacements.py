@@ -15,6 +15,7 @@ from typing import Any, TypeAlias, assert_never
 
 import msgspec
 
+from unmoor.engine import node_classes
 from unmoor.lifecycle import commitment, doubtful, new_machine, refusals
 from unmoor.lifecycle.effects import AnyEffect, Fact, Publish
 from unmoor.lifecycle.new_machine import Purpose
@@ -30,7 +31,7 @@ from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.snapshot import View
-from unmoor.policy import methods, on_order, stock
+from unmoor.policy import methods, on_order
 
 AT_ONCE_MAX = 1_000
 """So many are made in one step."""
@@ -179,7 +180,7 @@ def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Ste
                 provisioner,
                 planned,
                 one.name,
-                stock.for_pool(view, one.provisioner),
+                node_classes.resolve_for_pool(view, one.provisioner),
                 purpose,
             )
         )

@@ -5,8 +5,10 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from msgspec import field
+from msgspec.structs import replace
 
 from unmoor.model.base import Object, Ref, Struct
+from unmoor.model.instance import InstanceType
 
 
 class Namespace(Object):
@@ -83,6 +85,26 @@ MAINTENANCE = "sim.unmoor.dev/maintenance"
 """Labels of an Instance that announce an interruption. The value is when, in Unix seconds."""
 
 
+class NodeOverrides(Struct):
+    """How a node class makes an instance differ from its type; amounts as in ``resources``."""
+
+    labels: dict[str, str] | None = None
+    capacity: dict[str, int] | None = None
+    allocatable: dict[str, int] | None = None
+    volume_limits: dict[str, int] = {}
+
+    def apply(self, kind: InstanceType | None) -> InstanceType | None:
+        """Return the type as this instance has it."""
+        if kind is None:
+            return None
+        return replace(
+            kind,
+            labels=self.labels or kind.labels,
+            capacity=self.capacity or kind.capacity,
+            allocatable=self.allocatable or kind.allocatable,
+        )
+
+
 class InstanceSpec(Struct):
     """A simulated machine as asked for (``sim.unmoor.dev/v1alpha1``)."""
 
@@ -98,6 +120,7 @@ class InstanceSpec(Struct):
     labels: dict[str, str] = {}
     taints: tuple[dict[str, str], ...] = ()
     tags: dict[str, str] = {}
+    node: NodeOverrides = NodeOverrides()
     is_terminating: bool = field(default=False, name="terminate")
     is_powered_off: bool = field(default=False, name="poweredOff")
 

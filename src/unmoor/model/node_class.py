@@ -54,6 +54,8 @@ class Imported(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, re
     has_pod_eni: bool = False
     allocatable: dict[str, dict[str, int]] = {}
     """By instance type, as the pool's own nodes report it."""
+    volume_limits: dict[str, dict[str, int]] = {}
+    """By instance type and driver, from the pool's CSINodes; a replay's new nodes report them."""
     sizing: str = ""
     """``NodeClass.sizing`` when ``allocatable`` was measured."""
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from msgspec import field
 
 from unmoor.model import names
-from unmoor.model.base import Object, Struct
+from unmoor.model.base import Object, ObjectMeta, Struct
 from unmoor.model.node_selector import NodeSelector
 from unmoor.model.scheduling import ClaimSpec
 
@@ -111,6 +113,24 @@ class CSINode(Object):
     """API reference: storage.k8s.io/v1 CSINode."""
 
     spec: CSINodeSpec = CSINodeSpec()
+
+    @property
+    def volume_limits(self) -> dict[str, int]:
+        """How many volumes each driver attaches; a driver without a limit is left out."""
+        return {
+            driver.name: driver.allocatable.count
+            for driver in self.spec.drivers
+            if driver.allocatable is not None and driver.allocatable.count is not None
+        }
+
+
+def csi_node_with(name: str, limits: Mapping[str, int]) -> CSINode:
+    """Build the CSINode of a node with these limits by driver."""
+    drivers = tuple(
+        CSINodeDriver(name=driver, node_id=name, allocatable=DriverRoom(count=limit))
+        for driver, limit in sorted(limits.items())
+    )
+    return CSINode(metadata=ObjectMeta(name=name), spec=CSINodeSpec(drivers=drivers))
 
 
 class VolumeAttachmentSource(Struct):

@@ -12,13 +12,13 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from unmoor.engine import node_classes
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.sites import OFFERING_KEYS, label_values
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.requirement import integer
 from unmoor.model.wording import counted
-from unmoor.policy import stock
 from unmoor.policy.command import Candidate
 from unmoor.policy.look import Look
 
@@ -59,7 +59,7 @@ def why_not_launched(
         for pair in _annotation(look, pool, names.MIN_VALUES).split(","):
             key, _, text = pair.partition("=")
             if least := integer(text):
-                known = stock.for_pool(look.view, pool)
+                known = node_classes.resolve_for_pool(look.view, pool)
                 types = [known[name] for name in machine.instance_types]
                 if (number := len(values_of(types, key))) < least:
                     message = (

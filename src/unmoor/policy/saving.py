@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from math import inf, isfinite
 
+from unmoor.engine import node_classes
 from unmoor.model.snapshot import View
-from unmoor.policy import stock
 from unmoor.policy.command import Command
 from unmoor.policy.costs import Costs
 from unmoor.policy.removal import worst_price
@@ -21,7 +21,7 @@ def saving_usd_per_h(view: View, command: Command) -> float | None:
     the dearest offering.
     """
     pools = {new.provisioner for new in command.replacements}
-    sold = {pool: stock.for_pool(view, pool) for pool in pools}
+    sold = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
     before = Costs(view).of_nodes(filter(None, (view.node(one.name) for one in command.nodes)))
     after = sum(
         min(

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TypeAlias
 
-from unmoor.engine import node_classes
 from unmoor.model.instance import InstanceType
 from unmoor.model.moment import Moment, doubled_s, later, rfc3339
 from unmoor.model.observation import Answer, Asked, Problem
@@ -34,15 +33,6 @@ def by_name(view: View) -> dict[str, InstanceType]:
     sold = types_of(view)
     types = sold.result if sold is not None else None
     return {one.name: one for one in types or ()}
-
-
-def for_pool(view: View, provisioner: str) -> dict[str, InstanceType]:
-    """Return the cloud's types by name, as the node class of this provisioner makes them."""
-    owner, sold = view.provisioner(provisioner), types_of(view)
-    types = sold.result or () if sold is not None else ()
-    if owner is not None:
-        types = node_classes.for_provisioner(view, owner).resolve(types)
-    return {kind.name: kind for kind in types}
 
 
 def ask_again_at(view: View, answer: Sold) -> float:

@@ -198,12 +198,14 @@ def _is_restricted(one: NodeSelectorRequirement) -> bool:
     return bool(names.restricted_label_problem(names.normalised(one.key)))
 
 
-def _is_unmodelled(key: str) -> bool:
+def _is_unmodelled(key: str, types: Sequence[InstanceType]) -> bool:
     """True for a label that a cloud provider sets and that the engine does not derive."""
     domain = names.domain_of(key)
     is_providers = domain.startswith("karpenter.") and domain != names.KARPENTER_GROUP
     is_providers = is_providers or key.startswith(names.AUTO_MODE_LABEL_PREFIX)
-    return is_providers and key not in names.PROVIDER_LABELS
+    if not is_providers or key in names.PROVIDER_LABELS:
+        return False
+    return bool(names.restricted_label_problem(key)) or any(key not in t.labels for t in types)
 
 
 def _types_known_to_satisfy(
@@ -242,7 +244,7 @@ def _pool_requirements(
             wanted = None  # the Provisioner is then invalid, and says why
         if wanted is not None and wanted.allows(given.get(one.key)) and one.key in given:
             labels[one.key] = given[one.key]
-        elif wanted is not None and _is_unmodelled(one.key):
+        elif wanted is not None and _is_unmodelled(one.key, types):
             values = _types_known_to_satisfy(found, pool, wanted, types) or ("none",)
             kept.append(NodeSelectorRequirement(names.INSTANCE_TYPE, requirement.IN, values))
             labels |= {one.key: wanted.only_value} if wanted.only_value is not None else {}

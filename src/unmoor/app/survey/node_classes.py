@@ -58,7 +58,8 @@ def annotate(
         if converted.ami_family not in WINDOWS_BUILDS and len(builds) == 1:
             imported = replace(imported, windows_build=builds.pop())
     has_pod_eni = any(names.POD_ENI in node.status.allocatable for node in nodes)
-    imported = replace(imported, has_pod_eni=has_pod_eni)
+    limits = node_classes.reported_volume_limits(view, nodes)
+    imported = replace(imported, has_pod_eni=has_pod_eni, volume_limits=limits)
     converted = replace(converted, imported=imported)
     measured = _measure(view, converted, nodes, by_name)
     return _with(provisioner, replace(imported, allocatable=measured, sizing=converted.sizing))

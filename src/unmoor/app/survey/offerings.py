@@ -251,7 +251,7 @@ def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[
         name: {
             key: value
             for key, value in max((node.metadata.labels for node in those), key=len).items()
-            if key.startswith("karpenter.") and names.describes_type(key)
+            if key.startswith("karpenter.") and ("/instance-" in key or names.describes_type(key))
         }
         for name, those in group_by_type(nodes).items()
     }

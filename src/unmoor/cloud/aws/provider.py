@@ -67,11 +67,18 @@ class AwsCloud:
         instance = await self._launcher.launch(request, lambda: self._plan(request))
         try:
             await self.instance_types()
+            zone = await self._zone_of(instance, request)
         except CloudError as error:
             raise CloudError(error.kind, error.message, keeps_token=True) from None
         listed = tuple(filter(None, [self._by_name.get(instance.instance_type)]))
-        resolved = resolve_types(listed, request.node_class, None, self._context.settings().aws)
+        resolved = resolve_types(listed, request.node_class, zone, self._context.settings().aws)
         return instances.with_type_details(instance, next(iter(resolved), None), request.labels)
+
+    async def _zone_of(self, instance: CloudInstance, request: LaunchRequest) -> Selection:
+        """Select the subnets of the instance's zone, which give its zone id label."""
+        selectors = request.node_class.selectors
+        found = await self._discovery.resolve_for_launch(selectors) if selectors else Selection()
+        return Selection(subnets=tuple(s for s in found.subnets if s.zone == instance.zone))
 
     async def get(self, provider_id: str) -> CloudInstance:
         """Return one instance. Its state does not depend on the instance types being available."""

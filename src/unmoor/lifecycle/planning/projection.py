@@ -18,14 +18,14 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine import node_classes
-from unmoor.engine.node_classes import PoolClass, lowest_volume_limits
-from unmoor.engine.places import filled, volume_room_of
+from unmoor.engine.node_classes import PoolClass
+from unmoor.engine.places import filled
 from unmoor.engine.plan import NewMachine
 from unmoor.engine.pricing import expected_of
 from unmoor.lifecycle import commitment, conditions, disruption_conditions, new_machine
 from unmoor.lifecycle.replacements import replaced_types
 from unmoor.model import kinds, names, resources
-from unmoor.model.base import Object, ObjectMeta, with_meta
+from unmoor.model.base import Object, with_meta
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.model.instance import InstanceType, price_at
 from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine
@@ -37,7 +37,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import hash_of
-from unmoor.model.storage import CSINode, CSINodeDriver, CSINodeSpec, DriverRoom
+from unmoor.model.storage import csi_node_with
 from unmoor.policy import drain, made_from, stock
 from unmoor.policy.command import Command
 from unmoor.policy.ownership import is_our_machine
@@ -195,7 +195,7 @@ class Projection(View):
         """Create a Machine that is not launched yet, numbered after ``prefix``."""
         name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
         assert provisioner is not None, planned.provisioner
-        sold = stock.for_pool(self, provisioner.name)
+        sold = node_classes.resolve_for_pool(self, provisioner.name)
         body = new_machine.create(self, provisioner, planned, name, sold, purpose).body
         machine = msgspec.convert(body, Machine)
         machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
@@ -232,19 +232,9 @@ class Projection(View):
         if not self.all(kinds.CLAIMS):
             return
         nodes = [node for node in self.all(kinds.NODES).values() if node.provisioner_name == pool]
-        reported = lowest_volume_limits(
-            (
-                node.metadata.labels.get(names.INSTANCE_TYPE, ""),
-                volume_room_of(self.get(kinds.CSI_NODES, node.name)),
-            )
-            for node in nodes
-        )
-        limits = node_classes.volume_limits(pool_class, reported).for_type(kind)
-        drivers = tuple(
-            CSINodeDriver(name=driver, node_id=name, allocatable=DriverRoom(count=limit))
-            for driver, limit in sorted(limits.items())
-        )
-        self.put(CSINode(metadata=ObjectMeta(name=name, uid=name), spec=CSINodeSpec(drivers)))
+        reported = node_classes.reported_volume_limits(self, nodes)
+        limits = node_classes.volume_limits(pool_class.node_class, reported).for_type(kind)
+        self.put(csi_node_with(name, limits))
 
     def initialize(self, machine: Machine, node: Node) -> Node:
         """Make a machine's node ready, with its labels and devices, without startup taints."""

@@ -17,10 +17,11 @@ from unmoor.model import names, resources
 from unmoor.model.base import JSON
 from unmoor.model.cluster import Instance
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import LEASES, NODES
+from unmoor.model.kinds import CSI_NODES, LEASES, NODES
 from unmoor.model.moment import rfc3339, rfc3339_micro
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
+from unmoor.model.storage import csi_node_with
 from unmoor.model.taint import NO_SCHEDULE
 
 LEASE_DURATION_S = 40
@@ -65,6 +66,12 @@ def node(instance: Instance, kind: InstanceType | None) -> JSON:
     }
 
 
+def csi_node(instance: Instance) -> JSON:
+    """The CSINode with the instance's volume limits."""
+    body = msgspec.to_builtins(csi_node_with(instance.name, instance.spec.node.volume_limits))
+    return {"apiVersion": CSI_NODES.api_version, "kind": CSI_NODES.kind, **body}
+
+
 def first_status(name: str, kind: InstanceType | None, now: datetime) -> JSON:
     """What a kubelet says first: what the machine has, and that it is not ready."""
     arch = kind.arch if kind else "amd64"
@@ -76,7 +83,7 @@ def first_status(name: str, kind: InstanceType | None, now: datetime) -> JSON:
     conditions += [_condition(kind, "False", "Kubelet", now) for kind in _PRESSURES]
     info = {
         "architecture": arch,
-        "operatingSystem": "linux",
+        "operatingSystem": kind.labels.get(names.OS, "linux") if kind else "linux",
         "kubeletVersion": KUBELET_VERSION,
         "containerRuntimeVersion": "hollow://1",
         "osImage": "unmoor hollow node",

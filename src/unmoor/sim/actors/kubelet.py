@@ -24,7 +24,7 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.base import JSON, condition_of
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import INSTANCES, LEASES, NODES, PODS
+from unmoor.model.kinds import CSI_NODES, INSTANCES, LEASES, NODES, PODS
 from unmoor.model.moment import HOUR, Moment, earliest
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -239,7 +239,10 @@ class HollowKubelets(Actor):
         boot_s = self.stage.draw("boot", instance.uid, self.delays.boot_s)
         if running_s < boot_s:
             return moment.after(boot_s - running_s)
-        body = hollow.node(instance, self.types.get(instance.spec.instance_type))
+        overrides = instance.spec.node
+        if overrides.volume_limits:
+            await self.stage.create(CSI_NODES.ref(name), hollow.csi_node(instance))
+        body = hollow.node(instance, overrides.apply(self.types.get(instance.spec.instance_type)))
         await self.stage.create(NODES.ref(name), body)
         return None
 
@@ -247,6 +250,8 @@ class HollowKubelets(Actor):
         ready = condition_of(node.status.conditions, "Ready")
         if ready is None:
             one = self.types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
+            if (instance := self.store.get(INSTANCES, node.name)) is not None:
+                one = instance.spec.node.apply(one)
             body = hollow.first_status(node.name, one, moment.wall)
             await self.stage.patch(node, body, how="strategic", subresource="status")
             self._mark_lease(node)
