@@ -349,10 +349,6 @@ SETTINGS: tuple[Setting, ...] = (
 
 NOT_YET = frozenset(
     {
-        "aws.enablePodENI",
-        "aws.enableENILimitedPodDensity",
-        "aws.vmMemoryOverheadPercent",
-        "aws.reservedENIs",
         "cadence.unsyncedWait",
         "cadence.multiConsolidationLimit",
         "cadence.singleConsolidationLimit",
