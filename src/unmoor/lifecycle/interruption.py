@@ -13,6 +13,7 @@ import msgspec
 
 from unmoor.lifecycle.effects import Acknowledge, Avoid, Delete, Fact, Observe, Patch, say
 from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.whereabouts import proves_absence
 from unmoor.model import names
 from unmoor.model.instance import InstanceState, OfferingName
 from unmoor.model.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
@@ -143,7 +144,7 @@ def _delete_if_stopped(
         return look
     state = answer.result.state if answer.result is not None else None
     is_up = state in {InstanceState.PENDING, InstanceState.RUNNING}
-    if answer.is_missing or (state is not None and not is_up):
+    if proves_absence(view, answer, provider_id) or (state is not None and not is_up):
         return _delete(view, notice, machine, moment)
     age_s = max(answer.asked_at - memory.first_seen_at, answer.at.since_s(notice.sent_at))
     if is_up and age_s >= STATE_LAG_S:

@@ -64,7 +64,7 @@ CHANCES: dict[str, Chance] = {
     "cloud-stock-out": Chance("stock_out", (1, 2), "a launch is refused: out of capacity"),
     "cloud-slow": Chance("slow", OFTEN, "an answer takes up to 20 s"),
     "cloud-lagging": Chance("lagging", (1, 2), "lists show machines as they were, up to 60 s ago"),
-    "cloud-invisible": Chance("invisible", (1, 2), "a new instance is not found for up to 5 min"),
+    "cloud-invisible": Chance("invisible", ALWAYS, "a new instance is not found for up to 5 min"),
     "cloud-keeps-token": Chance("keeps_token", (1, 2), "a launch fails, maybe after succeeding"),
     "cloud-token-pending": Chance(
         "token_pending", ALWAYS, "with cloud-invisible: retried launches fail while it lasts"
