@@ -94,7 +94,7 @@ def _volume_bytes(mapping: BlockDeviceMapping) -> int | None:
     return ceil(size_bytes / GIB) * GIB if size_bytes > 0 else None
 
 
-def _shape(node_class: NodeClass, selection: Selection, settings: AWSSettings) -> _Shape:
+def _shape(node_class: NodeClass, selection: Selection, aws: AWSSettings) -> _Shape:
     imported, family, kubelet = node_class.imported, node_class.ami_family, node_class.kubelet
     if imported.is_auto_mode:
         family = "Bottlerocket"
@@ -105,10 +105,10 @@ def _shape(node_class: NodeClass, selection: Selection, settings: AWSSettings) -
         ami_family=family,
         kubelet=kubelet,
         settings=AWSSettings(
-            enable_pod_eni=settings.enable_pod_eni or imported.has_pod_eni,
-            enable_eni_limited_pod_density=settings.enable_eni_limited_pod_density,
-            vm_memory_overhead_percent=settings.vm_memory_overhead_percent,
-            reserved_enis=settings.reserved_enis,
+            enable_pod_eni=aws.enable_pod_eni or imported.has_pod_eni,
+            enable_eni_limited_pod_density=aws.enable_eni_limited_pod_density,
+            vm_memory_overhead_percent=aws.vm_memory_overhead_percent,
+            reserved_enis=aws.reserved_enis,
         ),
         disk_bytes=configured_disk_bytes(node_class)
         or imported.disk_bytes

@@ -38,7 +38,19 @@ ANNOTATION_PREFIXES = (
     names.BIND_COMPLETED,
     names.DEFAULT_STORAGE_CLASS,
 )
-_SETTINGS = {one.key for one in settings.SETTINGS} - settings.NOT_YET
+_AWS_SETTINGS = {
+    "aws.clusterName",
+    "aws.enableENILimitedPodDensity",
+    "aws.enablePodENI",
+    "aws.reservedENIs",
+    "aws.vmMemoryOverheadPercent",
+}
+"""The other ``aws.*`` settings identify the account, and no plan depends on them."""
+_SETTINGS = {
+    setting.key
+    for setting in settings.SETTINGS
+    if setting.key in _AWS_SETTINGS or not setting.key.startswith("aws.")
+} - settings.NOT_YET
 _FOR_REPLAY: dict[str, dict[str, Any]] = {
     "Container": {"image": Any},
     "PodSpec": {"restartPolicy": Any, "preemptionPolicy": Any},
