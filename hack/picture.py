@@ -19,7 +19,7 @@ UNMOOR = Path(sys.executable).with_name("unmoor")
 BEGINS = "The bill falls"
 """What comes before it is the cluster coming up, and nodes that go for other reasons."""
 SHUTDOWNS = "A node reboots"
-ALIKE = ("A newer image", "A spot interruption")
+ALIKE = ("A newer image", "What came of it")
 OVER = " is Succeeded"
 """Between these two, what comes after the first command that is over is like that one."""
 LIMIT_S = 60
