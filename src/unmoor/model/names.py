@@ -269,11 +269,7 @@ RESTRICTED_LABELS: frozenset[str] = frozenset((HOSTNAME, EMPTINESS_TIMESTAMP))
 """Single keys that a user may not set: they are different on every node."""
 
 RESTRICTED_TAG_PREFIX = "kubernetes.io/cluster/"
-MACHINE_TAG = "unmoor.dev/machine"
-LAUNCH_TOKEN_TAG = "unmoor.dev/launch-token"  # noqa: S105 - a tag key
-RESTRICTED_TAGS: frozenset[str] = frozenset(
-    (PROVISIONER_NAME, KARPENTER_MANAGED_BY, MANAGED_BY, MACHINE_TAG, LAUNCH_TOKEN_TAG)
-)
+RESTRICTED_TAGS: frozenset[str] = frozenset((PROVISIONER_NAME, KARPENTER_MANAGED_BY))
 """Instance tags by which a machine is found again, so a user may not set them (spec 1.4)."""
 
 NAME_LIMIT_CHARS = 63

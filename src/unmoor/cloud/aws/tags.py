@@ -10,9 +10,9 @@ from unmoor.model.base import JSON
 MANAGED_BY = names.MANAGED_BY
 """The cluster name. Garbage collection and the IAM policy select by this tag, which no other
 controller sets."""
-CLUSTER_PREFIX = names.RESTRICTED_TAG_PREFIX
-MACHINE = names.MACHINE_TAG
-LAUNCH_TOKEN = names.LAUNCH_TOKEN_TAG
+CLUSTER_PREFIX = "kubernetes.io/cluster/"
+MACHINE = "unmoor.dev/machine"
+LAUNCH_TOKEN = "unmoor.dev/launch-token"  # noqa: S105 - a tag key
 
 
 def ownership(cluster: str) -> dict[str, str]:
