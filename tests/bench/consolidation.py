@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import agent, engine, interruption, zone
+from tests.bench import agent, aws_terminations, catalogue, engine, interruption, zone
 from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
 
 CLUSTERS = (100, 300, 1_000)
@@ -289,5 +289,7 @@ BENCHMARKS = (
     ),
     zone.BENCHMARK,
     interruption.BENCHMARK,
+    aws_terminations.BENCHMARK,
+    catalogue.BENCHMARK,
 )
 """All of them, in the order of the page."""

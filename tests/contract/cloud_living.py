@@ -250,7 +250,8 @@ async def a_selector_that_finds_nothing_is_no_error(ground: Ground) -> None:
 @case
 async def a_machine_has_what_its_template_selects(ground: Ground) -> None:
     found = await ground.cloud.discover(EVERYTHING)
-    asked = msgspec.structs.replace(request(ground), template=EVERYTHING)
+    node_class = msgspec.structs.replace(ground.node_class, selectors=EVERYTHING)
+    asked = msgspec.structs.replace(request(ground), node_class=node_class)
     made = await ground.cloud.create(asked)
     told = await ground.cloud.get(made.provider_id)
 

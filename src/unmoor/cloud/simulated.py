@@ -143,7 +143,7 @@ class SimulatedCloud:
         self, request: LaunchRequest, chosen: Choice, settings: dict[str, str]
     ) -> dict[str, Any]:
         """Image, subnet and security groups, as the node template selects them now."""
-        wish = request.template
+        wish = request.node_class.selectors
         if wish is None:
             return {}
         found = self._selected(wish, settings)
@@ -182,9 +182,8 @@ class SimulatedCloud:
     ) -> tuple[InstanceType, ...]:
         """If no type has an image, images are left to ``_attached``, which names the problem."""
         named = choice.named_types(self._types.values(), request)
-        found = (
-            Selection() if request.template is None else self._selected(request.template, settings)
-        )
+        selectors = request.node_class.selectors
+        found = Selection() if selectors is None else self._selected(selectors, settings)
         resolve = partial(resolve_types, named, request.node_class, settings=request.settings)
         return resolve(found) or resolve(Selection(subnets=found.subnets))
 

@@ -220,7 +220,6 @@ def _launch(
         labels=machine.metadata.labels,
         tags={names.PROVISIONER_NAME: machine.provisioner_name},
         avoid=avoid,
-        template=node_class.selectors,
         node_class=node_class,
         settings=view.settings.aws,
         taints=(*spec.taints, *spec.startup_taints),

@@ -18,7 +18,6 @@ from unmoor.model.ec2_capacity import DataSheet
 from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, capacity_type_in
 from unmoor.model.node_class import NodeClass
 from unmoor.model.resources import Resources
-from unmoor.model.selection import Wish
 from unmoor.model.taint import Taint
 
 PRICE_LEAST, PRICE_MOST = 1e-9, 1e9
@@ -187,8 +186,6 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     tags: dict[str, str] = {}
     avoid: tuple[OfferingName, ...] = ()
     """Taken only if there is nothing else."""
-    template: Wish | None = None
-    """The selectors of its node template: image, subnet and security groups follow from them."""
     node_class: NodeClass = NodeClass()
     settings: AWSSettings = AWSSettings()
     """The settings that the node was planned with."""
