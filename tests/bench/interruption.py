@@ -1,12 +1,15 @@
 """How fast interruptions are handled: a flood of messages, and one warning in a large cluster.
 
-This process runs SQS (moto). The API server and the controller have a process each.
+This process serves SQS. The API server and the controller have a process each.
 """
 
 import json
 import os
 import subprocess
 import sys
+import threading
+import time
+from itertools import count, islice
 
 from tests.aws import events, fake
 from tests.bench.gauges import percentile
@@ -19,13 +22,56 @@ MAX_PODS = 100_000
 LIMIT_S = 1800
 
 
+class Queue:
+    """The SQS actions in memory. moto would be the bottleneck with a thousand messages."""
+
+    def __init__(self, aws):
+        self.messages = {}
+        self._ids = count()
+        self._changed = threading.Condition()
+        aws.handlers |= {
+            "sqs:GetQueueUrl": lambda _: {"QueueUrl": f"{aws.endpoint}/{QUEUE}"},
+            "sqs:SendMessage": lambda params: self.send(params["MessageBody"]),
+            "sqs:ReceiveMessage": self._receive,
+            "sqs:DeleteMessage": self._delete,
+            "ec2:DescribeInstanceStatus": lambda _: {},
+        }
+
+    def send(self, body):
+        with self._changed:
+            self.messages[str(next(self._ids))] = (body, 0.0)
+            self._changed.notify_all()
+        return {}
+
+    def _visible(self):
+        now = time.monotonic()
+        return list(islice((key for key, (_, at) in self.messages.items() if at <= now), 10))
+
+    def _receive(self, params):
+        with self._changed:
+            keys = self._changed.wait_for(self._visible, params["WaitTimeSeconds"])
+            bodies = {key: self.messages[key][0] for key in keys}
+            visible_at = time.monotonic() + params["VisibilityTimeout"]
+            self.messages |= {key: (body, visible_at) for key, body in bodies.items()}
+        return {
+            "Messages": [
+                {"MessageId": key, "ReceiptHandle": key, "Body": body}
+                for key, body in bodies.items()
+            ]
+        }
+
+    def _delete(self, params):
+        with self._changed:
+            self.messages.pop(params["ReceiptHandle"], None)
+        return {}
+
+
 def _measure(aws, scenario, nodes, pods):
-    sqs = aws.boto("sqs")
-    url = sqs.create_queue(QueueName=QUEUE)["QueueUrl"]
+    queue, url = Queue(aws), f"{aws.endpoint}/{QUEUE}"
     with server("tests.bench.interrupted_cluster", str(nodes), str(pods)) as (line, _):
         if scenario == "flood":
             for instance_id in json.loads(line)["instances"]:
-                sqs.send_message(QueueUrl=url, MessageBody=events.spot_warning(instance_id))
+                queue.send(events.spot_warning(instance_id))
         inherited = {key: value for key, value in os.environ.items() if not key.startswith("AWS_")}
         done = subprocess.run(
             [sys.executable, "-m", "tests.bench.interrupted_controller", scenario, QUEUE, url],
@@ -37,16 +83,12 @@ def _measure(aws, scenario, nodes, pods):
             check=True,
             timeout=LIMIT_S,
         )
-    counts = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
-    left = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=counts)["Attributes"]
-    aws.reset()
-    return json.loads(done.stdout) | {"left": sum(map(int, left.values()))}
+    return json.loads(done.stdout) | {"left": len(queue.messages)}
 
 
 def run(size):
     nodes = min(size.nodes, FLOODED_NODES)
     with fake.serving() as aws:
-        aws.handlers["ec2:DescribeInstanceStatus"] = lambda _: {}
         return {
             "flood": _measure(aws, "flood", nodes, min(size.pods, nodes * PODS_PER_FLOODED_NODE)),
             "warnings": _measure(aws, "warnings", size.nodes, min(size.pods, MAX_PODS)),
@@ -72,7 +114,7 @@ def read(raw):
 BENCHMARK = Benchmark(
     "interruption",
     "Interruptions",
-    "A whole controller, the embedded API server and moto's SQS, each in a process of its own. "
+    "A whole controller, the embedded API server and a fake SQS, each in a process of its own. "
     "Flood: the queue holds a spot warning for each of 1,000 nodes with 10,000 pods; the time runs "
     "from setting the queue's name until every message is deleted. Warnings: 5,000 nodes and "
     "100,000 pods, with consolidation passes running back to back; the time runs from sending a "

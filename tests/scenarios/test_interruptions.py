@@ -19,7 +19,7 @@ from unmoor.app import logs
 from unmoor.app.metrics import Metrics
 from unmoor.cloud.aws.interruptions import parse_message
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.lifecycle.effects import Create, Evict
+from unmoor.lifecycle.effects import Create, Evict, Launch
 from unmoor.model import kinds, names
 from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
@@ -27,6 +27,7 @@ from unmoor.model.instance import LaunchRequest
 from unmoor.model.interruption import instance_id
 from unmoor.runtime.around import ApiAround
 from unmoor.runtime.controller import Options
+from unmoor.runtime.interpreter import CONCURRENT_REQUESTS_MAX
 from unmoor.runtime.ports import ApiError, CloudError
 from unmoor.runtime.reconcilers import OBSERVING, RECONCILERS
 from unmoor.sim.world import Process, World
@@ -241,6 +242,47 @@ async def test_t387_a_hundred_warnings_delete_a_hundred_machines():
 
         assert (await c.remaining(), c.queue.messages) == ([], {})
         assert c.metric("karpenter_interruption_actions_performed") == 100
+
+
+@pytest.mark.parametrize(("latency_s", "earliest_s", "latest_s"), [(2, 4, 6), (100, 20, 22)])
+@in_virtual_time
+async def test_other_work_waits_for_a_flood_but_not_for_long(latency_s, earliest_s, latest_s):
+    async with cluster(boot_s=600) as c:
+
+        async def delay(call):
+            if call.is_write and call.ref.kind == "Machine" and call.ref.name.startswith("m"):
+                await c.elapse(latency_s)
+
+        await c.apply(*(objects.machine(f"m{n}", provisioner="shop") for n in range(30)))
+        await c.elapse(3)
+        c.line.before, flooded_s = delay, c.clock.now().mono
+        launched = [instance_id(m.provider_id) for m in await c.listed(kinds.MACHINES)]
+        c.queue.send(*(events.spot_warning(name, c.now) for name in launched))
+        await c.elapse(1)
+        await c.apply(objects.machine("other", provisioner="shop"))
+        await c.elapse(30)
+
+        (launched_s,) = c.times(Launch, flooded_s)
+        assert earliest_s <= launched_s <= latest_s
+
+
+@in_virtual_time
+async def test_a_warning_overtakes_requests_that_are_waiting():
+    async with cluster() as c:
+
+        async def delay(call):
+            if call.subresource == "eviction":
+                await c.elapse(10)
+
+        drained, warned = await c.nodes_up("shop", "drained", "warned")
+        for n in range(3 * CONCURRENT_REQUESTS_MAX + 50):
+            await c.apply(objects.pod(f"p{n}", namespace="shop", nodeName=drained))
+        c.line.before = delay
+        await c.begin_drain(drained)
+        c.queue.send(events.health_event(warned))
+        await c.elapse(12)
+
+        assert await c.remaining() == []
 
 
 @in_virtual_time

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, TypeAlias
 
@@ -117,6 +117,7 @@ class Interpreter:
         self._fencing = fencing
         self._recorder = recorder
         self._requests = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
+        self._ordinary_turn = asyncio.Lock()
         self._calls = asyncio.Semaphore(CONCURRENT_CLOUD_MAX)
         self._launches = asyncio.Semaphore(MAX_CONCURRENT_LAUNCHES)
         self._fencing_calls = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
@@ -128,17 +129,24 @@ class Interpreter:
         self._inbox = Inbox(interruptions, self._store, self._clock)
 
     async def execute(
-        self, effects: tuple[AnyEffect, ...], may_act: MayAct = lambda: True
+        self,
+        effects: tuple[AnyEffect, ...],
+        may_act: MayAct = lambda: True,
+        *,
+        is_urgent: bool = False,
     ) -> tuple[Outcome, ...]:
         """Execute effects of one step at once; the outcomes are in the same order.
 
         ``may_act`` is asked right before each one. All have ended when this returns.
+        ``is_urgent``: requests to the API server go ahead of those that are waiting.
         """
         asked = [effect for effect in effects if not isinstance(effect, Publish)]
         if len(asked) == 1:
-            answers = [await self._one(asked[0], may_act)]
+            answers = [await self._one(asked[0], may_act, is_urgent=is_urgent)]
         else:
-            answers = await asyncio.gather(*(self._one(effect, may_act) for effect in asked))
+            answers = await asyncio.gather(
+                *(self._one(effect, may_act, is_urgent=is_urgent) for effect in asked)
+            )
         outcomes = iter(answers)
         return tuple(
             self._say(effect, may_act) if isinstance(effect, Publish) else next(outcomes)
@@ -156,16 +164,16 @@ class Interpreter:
             return Outcome(effect, _BUG, traceback.format_exc())
         return Outcome(effect)
 
-    async def _one(self, effect: _Asking, may_act: MayAct) -> Outcome:
+    async def _one(self, effect: _Asking, may_act: MayAct, *, is_urgent: bool) -> Outcome:
         try:
-            async with self._permits(effect):
+            async with self._permits(effect, is_urgent=is_urgent):
                 if not may_act():
                     return Outcome(effect, Problem(ProblemKind.FAILED, "not leading"))
                 return Outcome(effect, await self._do(effect))
         except Exception:  # noqa: BLE001 - ours: this effect crashes, the others are waited for
             return Outcome(effect, _BUG, traceback.format_exc())
 
-    def _permits(self, effect: _Asking) -> AbstractAsyncContextManager[None]:
+    def _permits(self, effect: _Asking, *, is_urgent: bool) -> AbstractAsyncContextManager[None]:
         match effect:
             case Acknowledge():
                 return self._inbox.acknowledgements
@@ -178,7 +186,17 @@ class Interpreter:
             case Observe() if effect.asked not in OF_THE_API_SERVER:
                 return self._fencing_calls if effect.asked is Asked.POWER else self._calls
             case _:
-                return self._requests
+                return self._requests if is_urgent else self._ordinary_request()
+
+    @asynccontextmanager
+    async def _ordinary_request(self) -> AsyncIterator[None]:
+        """Only one of these queues for a permit at a time, so urgent requests overtake the rest."""
+        async with self._ordinary_turn:
+            await self._requests.acquire()
+        try:
+            yield
+        finally:
+            self._requests.release()
 
     async def _do(self, effect: _Asking) -> Problem | None:
         match effect:

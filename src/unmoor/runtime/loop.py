@@ -43,6 +43,11 @@ LOOKS = 500
 """Objects whose keys are taken at a time when all are to be looked at: a millisecond's work."""
 NOT_LEADING_POLL_S = 10.0
 """How often a row asks whether it may act again; it is told besides."""
+URGENT_BACKLOG = 20
+MAX_YIELD_S = 20.0
+YIELD_POLL_S = 0.1
+"""While urgent rows have this many keys to step, the others start nothing, for a limited time.
+After many warnings at once, all Machines are then marked before a pod is planned onto one."""
 
 
 class InlineExecutor:
@@ -82,12 +87,15 @@ class Loop:
         self._observers = tuple(observers)
         self._rows: list[_Row] = []
         self._rows_of: dict[str, list[_Row]] = {}
+        self._urgent_rows: list[_Row] = []
+        self._backlog_since: float | None = None
         self.held_back = 0
         """Rows that may not go on, though keys may be ready."""
 
     async def run(self, reconcilers: Sequence[Reconciler]) -> None:
         """Run these rows until cancelled. The store should be synced before."""
         self._rows = [_Row(self, reconciler) for reconciler in reconcilers]
+        self._urgent_rows = [row for row in self._rows if row.reconciler.is_urgent]
         for row in self._rows:
             for kind in row.wakes:
                 self._rows_of.setdefault(kind, []).append(row)
@@ -119,6 +127,16 @@ class Loop:
     def is_idle(self) -> bool:
         """Nothing is ready and nothing is being stepped."""
         return all(row.is_idle for row in self._rows)
+
+    def has_urgent_backlog(self) -> bool:
+        """Return whether the rows that are not urgent should wait."""
+        if sum(row.in_flight + len(row.queue) for row in self._urgent_rows) < URGENT_BACKLOG:
+            self._backlog_since = None
+            return False
+        now = self.clock.now().mono
+        if self._backlog_since is None:
+            self._backlog_since = now
+        return now < self._backlog_since + MAX_YIELD_S
 
     def at_work(self) -> dict[str, tuple[int, int]]:
         """Return how many keys of each row are being stepped, and how many may be, by its name."""
@@ -232,6 +250,9 @@ class _Row:
             if self.in_flight >= self.most:
                 await self._hold_back(None)
                 continue
+            if not self.reconciler.is_urgent and self._loop.has_urgent_backlog():
+                await clock.sleep(YIELD_POLL_S)
+                continue
             self._look()
             key = self.queue.take(clock.now().mono)
             if key is None and self._unseen is not None:
@@ -299,7 +320,9 @@ class _Row:
     async def _act(self, key: Key, moment: Moment, version: int, step: Step[Any]) -> None:
         outcomes: tuple[Outcome, ...] = ()
         if step.effects:
-            outcomes = await self._loop.interpreter.execute(step.effects, self._loop.may_act)
+            outcomes = await self._loop.interpreter.execute(
+                step.effects, self._loop.may_act, is_urgent=self.reconciler.is_urgent
+            )
         crash = "\n".join(outcome.crash for outcome in outcomes if outcome.crash)
         name = self.reconciler.name
         self._finish(key, Record(name, key, moment, version, step, outcomes, crash))

@@ -65,6 +65,8 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     is_single: bool = False
     """It has the one key ONE and starts with it."""
     where: Where = Where.LOOP
+    is_urgent: bool = False
+    """Its requests to the API server go first, and other rows wait while it has a backlog."""
     answers_expire: bool = False
     """A key that has asked is stepped again first and without back-off: the step paces itself."""
 

@@ -349,8 +349,15 @@ RECONCILERS: tuple[Reconciler, ...] = (
         is_single=True,
         where=Where.URGENT_WORKER,
     ),
-    Reconciler(name="interruption", step=interruption.reconcile, woken_by=Asked.INTERRUPTION),
-    Reconciler(name="interruption-queue", step=interruption_polling.receive, is_single=True),
+    Reconciler(
+        name="interruption",
+        step=interruption.reconcile,
+        woken_by=Asked.INTERRUPTION,
+        is_urgent=True,
+    ),
+    Reconciler(
+        name="interruption-queue", step=interruption_polling.receive, is_single=True, is_urgent=True
+    ),
     Reconciler(name="scheduled-events", step=interruption_polling.find_scheduled, is_single=True),
     Reconciler(
         name="garbage",
