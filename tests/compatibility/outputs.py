@@ -1,0 +1,174 @@
+"""Runs the commands with ``-o json`` and collects the keys that they print, and the HTTP routes."""
+
+import asyncio
+import json
+import os
+import ssl
+import subprocess
+import sys
+from base64 import b64decode
+from contextlib import asynccontextmanager
+from urllib.parse import quote
+
+import aiohttp
+from click.testing import CliRunner
+
+from tests.app import loopback
+from tests.compatibility.record import new_section
+from unmoor.app.cli import main
+from unmoor.model.base import Ref
+
+UNMOOR = (sys.executable, "-c", "from unmoor.app.cli import main; main()")
+OPAQUE = {"items", "met", "moves", "nodesRefusing"}
+"""Keys whose content is keyed by data, or is Kubernetes objects."""
+CONTROLLER_ROUTES = {"metrics_port": ["/metrics"], "health_port": ["/healthz", "/readyz"]}
+SIMULATOR_ROUTES = ["/api", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version"]
+
+
+def add_keys(section, path, value):
+    if isinstance(value, list):
+        for item in value:
+            add_keys(section, f"{path}[]", item)
+    elif isinstance(value, dict) and value:
+        section[path].update(map(quote, value))
+        for key in value.keys() - OPAQUE:
+            add_keys(section, f"{path} .{key}" if " ." not in path else f"{path}.{key}", value[key])
+
+
+def add_output(section, command, text):
+    """``text`` holds one JSON document or several."""
+    assert text.strip(), f"unmoor {command} printed nothing"
+    while text := text.lstrip():
+        document, end = json.JSONDecoder().raw_decode(text)
+        add_keys(section, command, document)
+        text = text[end:]
+
+
+def invoke(*arguments):
+    result = CliRunner().invoke(main, [*map(str, arguments), "-o", "json"], catch_exceptions=False)
+    assert result.stdout, result.stderr
+    return result.stdout
+
+
+def reports(release, directory):
+    """The commands that read the release's dump."""
+    section, dump = new_section(), release / "dump.json"
+    source = ("--from", dump)
+    for item in json.loads(dump.read_text())["items"]:
+        kind, metadata = item["kind"].lower(), item["metadata"]
+        name = "/".join(filter(None, (kind, metadata.get("namespace"), metadata["name"])))
+        if kind in {"node", "provisioner", "disruption"} or name.startswith("pod/default/un"):
+            add_output(section, f"explain {kind}", invoke("explain", name, *source))
+        if kind == "node":
+            shutdown = ("shutdown", name, "--shutdown-grace-period", "30s")
+            add_output(section, "explain shutdown", invoke("explain", *shutdown, *source))
+    for command, arguments in {
+        "check": source,
+        "history": source,
+        "dump": (directory / "dump.json", "--anonymize", *source),
+        "sim replay": ("--hours", "0.1", *source),
+        "sim cluster": ("--nodes", "1"),
+        "crds": (),
+        "version": (),
+    }.items():
+        add_output(section, command, invoke(*command.split(), *arguments))
+    return section
+
+
+def simulations(_release, _directory):
+    section = new_section()
+    for command, arguments in {
+        "demo": ("--pace", "0"),
+        "swarm": ("--seeds", "1-1", "--hours", "0.1", "--jobs", "1", "--coverage"),
+    }.items():
+        done = subprocess.run(
+            [*UNMOOR, command, *arguments, "-o", "json"],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        add_output(section, command, done.stdout)
+    return section
+
+
+def live(release, directory):
+    """The commands that need an API server, and the routes that are served."""
+    return asyncio.run(_live(release, directory))
+
+
+async def _live(release, directory):
+    section = new_section()
+    async with loopback.cluster(directory) as cluster:
+        await cluster.node("a")
+        await cluster.deployment("web", 1)
+        await cluster.until("the pod runs", lambda: cluster.running_on("a"))
+        await cluster.node("b")
+        agent = ("--node-name", "a", "--host-root", directory, "--shutdown-grace-period", "30s")
+        for command, arguments in {
+            "agent --check-config": agent,
+            "agent --uninstall": agent,
+            "apply": (release / "plan.json", "--dry-run"),
+            "rescue": ("node/a", "--dry-run"),
+            "drain --dry-run": ("a",),
+            "drain": ("a",),
+        }.items():
+            async with _start(directory, *command.split(), *arguments) as process:
+                add_output(section, command, (await process.stdout.read()).decode())
+        async with _start(directory, "sim", "nodes") as process:
+            add_output(section, "sim nodes", (await process.stdout.readline()).decode())
+        await _add_controller(section, cluster, directory)
+        await _add_simulator_routes(section, json.loads(cluster.kubeconfig.read_text()))
+    async with _start(directory / "sim", "sim", "up", "--port", "0", "--speed", "50") as process:
+        add_output(section, "sim up", (await process.stdout.readline()).decode())
+    return section
+
+
+async def _add_controller(section, cluster, directory):
+    await cluster.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+    listen = ("--address", "127.0.0.1", "--metrics-port", "0", "--health-port", "0")
+    options = ("--cloud", "simulated", "--cluster-name", "test", *listen)
+    async with _start(directory, "run", *options) as process, aiohttp.ClientSession() as session:
+        ports = json.loads(await process.stdout.readline())
+        add_keys(section, "run", ports)
+        for port, routes in CONTROLLER_ROUTES.items():
+            for route in routes:
+                response = await session.get(f"http://127.0.0.1:{ports[port]}{route}")
+                await response.read()
+                if response.status in {200, 503}:  # 503: not ready yet
+                    section[f"GET run {port}"].add(route)
+
+
+async def _add_simulator_routes(section, kubeconfig):
+    server = kubeconfig["clusters"][0]["cluster"]
+    tls = ssl.create_default_context(
+        cadata=b64decode(server["certificate-authority-data"]).decode()
+    )
+    headers = {"Authorization": f"Bearer {kubeconfig['users'][0]['user']['token']}"}
+    async with aiohttp.ClientSession(headers=headers) as session:
+        for route in SIMULATOR_ROUTES:
+            async with session.get(server["server"] + route, ssl=tls) as response:
+                if response.ok:
+                    section["GET simulated API server"].add(route)
+
+
+@asynccontextmanager
+async def _start(directory, *arguments):
+    """Start a command with the kubeconfig in ``directory``, and without a system bus."""
+    directory.mkdir(exist_ok=True)
+    environment = {"DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={directory}/no-bus", "NOTIFY_SOCKET": ""}
+    process = await asyncio.create_subprocess_exec(
+        *UNMOOR,
+        *map(str, (*arguments, "--kubeconfig", directory / "kubeconfig", "-o", "json")),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        env=os.environ | environment,
+    )
+    try:
+        yield process
+    finally:
+        if not process.stdout.at_eof():
+            process.terminate()
+        await process.communicate()
+
+
+SECTIONS = {"output-reports": reports, "output-simulations": simulations, "output-live": live}

@@ -1,0 +1,124 @@
+"""Today's code offers everything that each release offered (docs/compatibility.md)."""
+
+from importlib.metadata import entry_points
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility import interfaces, outputs, record
+from unmoor.app.agent.process import AgentTelemetry
+from unmoor.cloud import fencing
+from unmoor.host.drop_ins import DropIns
+from unmoor.host.logind import DbusLogind
+from unmoor.host.state_file import StateFile
+from unmoor.model import settings
+from unmoor.model.fencing import FencingTarget, PowerState
+from unmoor.policy.shutdown import config
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.shutdown_driver import ShutdownDriver
+from unmoor.runtime.shutdown_ports import ShutdownPorts
+
+PAGE = Path(__file__).parents[2] / "docs/compatibility.md"
+SAMPLE_VALUES = (
+    *("true", "false", "7", "0.5", "7ms", "7s", "17m", "70h", '{"a":"b"}', "drift", "least-cost"),
+    *("https://example.com", "arn:aws:iam::123456789012:role/example"),
+)
+"""Every setting accepts one of these that is not its default."""
+each_release = pytest.mark.parametrize("release", record.RELEASES, ids=lambda path: path.name)
+
+
+@each_release
+@pytest.mark.parametrize("name", interfaces.SECTIONS)
+def test_nothing_declared_was_removed(release, name):
+    released = record.read(release / f"{name}.txt")
+
+    assert released
+    assert record.find_breaks(released, interfaces.SECTIONS[name]()) == []
+
+
+@pytest.mark.slow
+@each_release
+@pytest.mark.parametrize("name", outputs.SECTIONS)
+def test_no_json_key_or_route_was_removed(release, name, tmp_path):
+    released = record.read(release / f"{name}.txt")
+
+    assert released
+    assert record.find_breaks(released, outputs.SECTIONS[name](release, tmp_path)) == []
+
+
+@each_release
+def test_the_python_api_accepts_the_same_calls(release):
+    released = record.read(release / "python.txt")
+    names = [owner for owner in released if owner.partition(":")[2].isidentifier()]
+
+    assert record.find_breaks(released, interfaces.python_api(names)) == []
+
+
+@each_release
+def test_the_public_modules_are_documented(release):
+    modules = {owner.partition(":")[0] for owner in record.read(release / "python.txt")}
+
+    assert [module for module in sorted(modules) if f"`{module}`" not in PAGE.read_text()] == []
+
+
+@each_release
+def test_settings_are_still_read_and_changed_defaults_are_documented(release):
+    defaults = settings.read({})
+    for key, words in record.read(release / "settings.txt").items():
+        value, errors = settings.read({key: " ".join(words)} if words else {})
+
+        assert errors == (), key
+        assert value == defaults[0] or f"`{key}`" in PAGE.read_text(), f"{key}: new default"
+        results = [settings.read({key: text}) for text in SAMPLE_VALUES]
+        accepted = [result for result in results if not result[1]]
+        assert any(result != defaults for result in accepted), f"{key} is ignored or rejected"
+
+
+class PowerIsOff:
+    async def power_state(self, target):
+        return PowerState.OFF if (target.name, target.provider_id) == ("a", "bmc://1") else None
+
+
+async def test_a_fencing_plugin_is_found_by_its_entry_point(tmp_path, monkeypatch):
+    package = tmp_path / "bmc-1.dist-info"
+    package.mkdir()
+    (package / "METADATA").write_text("Name: bmc\nVersion: 1\n")
+    (package / "entry_points.txt").write_text(f"[unmoor.fencing]\nbmc = {__name__}:PowerIsOff\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    target = FencingTarget(name="a", uid="1", provider_id="bmc://1")
+
+    assert await fencing.load("bmc").power_state(target) is PowerState.OFF
+
+
+def test_the_command_is_installed():
+    (script,) = entry_points(group="console_scripts", name="unmoor")
+
+    assert script.value == "unmoor.app.cli:main"
+
+
+def test_removals_and_new_requirements_are_breaks_and_additions_are_not(tmp_path):
+    record.write(tmp_path / "record", {"f": {"a", "b"}, "f requires": {"a"}, "m:g": set()})
+    released = record.read(tmp_path / "record")
+
+    assert record.find_breaks(released, {"f": {"a", "b", "c"}, "m:g": {"a"}, "h": set()}) == []
+    assert record.find_breaks(released, {"f": {"a", "c"}, "f requires": {"a", "c"}}) == [
+        "f lost b",
+        "f now requires c",
+        "m:g was removed",
+    ]
+
+
+def test_the_documented_way_to_embed_the_shutdown_driver_works(tmp_path):
+    kubelet = object()
+    ports = ShutdownPorts(
+        node=kubelet,
+        killer=kubelet,
+        logind=DbusLogind(DropIns(tmp_path), f"unix:path={tmp_path}/no-bus"),
+        store=StateFile(tmp_path),
+        telemetry=AgentTelemetry(),
+        clock=SystemClock(),
+    )
+
+    driver = ShutdownDriver(config.parse({"shutdownGracePeriod": "30s"}).config, ports)
+
+    assert driver.state.is_shutting_down is False

@@ -1,0 +1,206 @@
+"""What each release stored loads whole, and an upgrade disturbs nothing (docs/compatibility.md)."""
+
+import json
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+
+import msgspec
+import pytest
+
+from tests.compatibility.outputs import invoke
+from tests.compatibility.record import RELEASES
+from unmoor.app.applying import plan_file
+from unmoor.app.applying.run import Run
+from unmoor.app.applying.target import Target
+from unmoor.app.replay.world import Restored
+from unmoor.app.survey import Options, from_files
+from unmoor.cloud.catalogue import ec2_types
+from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.host.state_file import StateFile
+from unmoor.lifecycle.planning.applying import Mode
+from unmoor.model.base import Ref
+from unmoor.model.kinds import KINDS
+from unmoor.runtime import controller
+from unmoor.runtime.ports import Query
+from unmoor.sim.gate import Gate
+from unmoor.sim.virtual import run
+from unmoor.sim.world import Process, World
+
+pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+
+RUNNING = ("pending", "launching", "deleting", "settling")
+PHASES = ("Pending", "Launching", "Deleting", "Settling", "Succeeded")
+OUR_KINDS = ("Provisioner", "AWSNodeTemplate", "Machine", "Disruption")
+OBSERVED_S = 600
+"""Long enough for several drift polls."""
+
+
+def lost(stored, loaded, path=""):
+    """Return the paths of the values in ``stored`` that ``loaded`` lacks or has changed."""
+    if isinstance(stored, dict) and isinstance(loaded, dict):
+        return [p for k, v in stored.items() for p in lost(v, loaded.get(k), f"{path}.{k}")]
+    if isinstance(stored, list) and isinstance(loaded, list) and len(stored) == len(loaded):
+        return [p for pair in zip(stored, loaded, strict=True) for p in lost(*pair, f"{path}[]")]
+    return [] if stored == loaded or (not stored and loaded is None) else [path]
+
+
+def as_json(value):
+    return json.loads(msgspec.json.encode(value))
+
+
+def by_name(items, kind):
+    return {item["metadata"]["name"]: item for item in items if item["kind"] == kind}
+
+
+def listed(world, kind):
+    items = world.server.list(KINDS[kind], Query()).items
+    return {item["metadata"]["name"]: item for item in items}
+
+
+def phase_of(disruption):
+    return disruption.get("status", {}).get("phase", "Pending")
+
+
+@asynccontextmanager
+async def restored(cluster):
+    """The stored objects in an API server with today's CRDs, at the time that they were saved."""
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    epoch = datetime.fromisoformat(cluster["takenAt"])
+    world = World(2, cloud=SimulatedCloud, types=types, epoch=epoch)
+    for item in sorted(cluster["items"], key=lambda item: item["kind"] != "Namespace"):
+        metadata = item["metadata"]
+        ref = Ref(item["kind"], metadata["name"], namespace=metadata.get("namespace", ""))
+        if not world.server.has(ref):
+            assert lost(item, world.server.restore(ref, item)) in (
+                [],
+                [".metadata.resourceVersion"],
+            )
+    async with world:
+        yield world
+
+
+async def upgrade(cluster):
+    """Run today's controller. Return the final objects, the phases seen and what ever drifted."""
+    phases, drifted = {}, set()
+
+    def after_call(_call):
+        for name, disruption in listed(world, "Disruption").items():
+            phases.setdefault(name, []).append(phase_of(disruption))
+        for name, machine in listed(world, "Machine").items():
+            conditions = machine.get("status", {}).get("conditions", ())
+            drifted.update(name for c in conditions if c["type"] == "MachineDrifted")
+
+    async with restored(cluster) as world:
+        process = Process(
+            world, controller.Options(lease=None), api=Gate(world.api, after=after_call)
+        )
+        await process.start()
+        await world.clock.sleep(OBSERVED_S)
+        await process.stop()
+        return {kind: listed(world, kind) for kind in (*OUR_KINDS, "Instance")}, phases, drifted
+
+
+@pytest.mark.parametrize("state", [*RUNNING, "idle"])
+def test_custom_resources_decode_whole(release, state):
+    items = json.loads((release / f"cluster-{state}.json").read_text())["items"]
+    for kind in OUR_KINDS:
+        assert by_name(items, kind)
+        for item in by_name(items, kind).values():
+            stored = {key: item[key] for key in ("spec", "status") if key in item}
+
+            assert lost(stored, as_json(msgspec.convert(item, KINDS[kind].type))) == []
+
+
+def test_an_upgrade_drifts_no_machine_and_changes_no_record(release):
+    cluster = json.loads((release / "cluster-idle.json").read_text())
+    disruptions = by_name(cluster["items"], "Disruption")
+    assert set(map(phase_of, disruptions.values())) == {"Observed", "Succeeded", "Cancelled"}
+
+    after, _, drifted = run(upgrade(cluster))
+
+    assert drifted == set()
+    for kind in OUR_KINDS:
+        before = by_name(cluster["items"], kind)
+        assert after[kind].keys() == before.keys()
+        for name, item in before.items():
+            assert after[kind][name]["spec"] == item["spec"]
+            assert "deletionTimestamp" not in after[kind][name]["metadata"]
+    for name, disruption in disruptions.items():
+        assert after["Disruption"][name]["status"] == disruption["status"]
+
+
+def test_an_edit_after_the_upgrade_still_drifts_the_stored_machines(release):
+    cluster = json.loads((release / "cluster-idle.json").read_text())
+    for provisioner in by_name(cluster["items"], "Provisioner").values():
+        provisioner["spec"]["annotations"] = {"example.com/edited": "true"}
+
+    _, _, drifted = run(upgrade(cluster))
+
+    assert drifted == by_name(cluster["items"], "Machine").keys()
+
+
+@pytest.mark.parametrize("state", RUNNING)
+def test_a_running_disruption_continues_where_it_was(release, state):
+    cluster = json.loads((release / f"cluster-{state}.json").read_text())
+    ((name, before),) = by_name(cluster["items"], "Disruption").items()
+    assert phase_of(before).lower() == state
+
+    after, phases, drifted = run(upgrade(cluster))
+
+    assert phases.keys() == {name}
+    assert phases[name][-1] == "Succeeded"
+    assert phases[name] == sorted(phases[name], key=PHASES.index)
+    assert after["Disruption"][name]["metadata"]["uid"] == before["metadata"]["uid"]
+    assert after["Disruption"][name]["spec"] == before["spec"]
+    (replacement,) = before["spec"]["replacements"]
+    assert after["Machine"].keys() == {replacement["name"]}
+    if launched := by_name(cluster["items"], "Machine").get(replacement["name"]):
+        assert (
+            after["Machine"][replacement["name"]]["metadata"]["uid"] == launched["metadata"]["uid"]
+        )
+    assert drifted == set()
+
+
+def test_the_dump_loads_whole(release):
+    dump = json.loads((release / "dump.json").read_text())
+
+    survey = from_files([release / "dump.json"])
+
+    assert (survey.is_safe, survey.left_out, survey.unread) == (True, (), ())
+    assert survey.moment.wall == datetime.fromisoformat(dump["unmoor"]["takenAt"])
+    assert lost(dump, json.loads(invoke("dump", "-", "--from", release / "dump.json"))) == []
+
+
+def test_the_dump_has_the_same_plan(release):
+    def summary(text):
+        return [(c["method"], c["nodes"], c["moves"]) for c in json.loads(text)["commands"]]
+
+    planned = invoke("plan", "--from", release / "dump.json")
+
+    assert summary(planned) == summary((release / "plan.json").read_text()) != []
+
+
+def test_the_plan_file_loads_whole_and_is_applied(release):
+    text = (release / "plan.json").read_bytes()
+    plan = plan_file.read(text, "plan.json")
+    assert lost(json.loads(text), as_json(plan)) == []
+
+    async def apply():
+        survey = from_files([release / "dump.json"], Options(keeps_raw=True))
+        async with Restored(survey, settings={"unmoor.applyOnly": "true"}) as world:
+            process = world.unmoor()
+            await process.start()
+            await world.clock.sleep(60)
+            applying = Run(Target(world.api, world.clock, Options(), print), plan, Mode.CONTROLLER)
+            await applying.apply(1800)
+            await process.stop()
+            return as_json(applying.results)
+
+    assert [result["state"] for result in run(apply())] == ["done"] * len(plan.commands)
+
+
+async def test_the_state_file_of_the_agent_loads(release):
+    record = await StateFile(release).load()
+
+    assert record.start_time == datetime(2024, 5, 1, 12, 0, 0, 250_000, UTC)
+    assert record.end_time == datetime(2024, 5, 1, 12, 0, 30, 250_000, UTC)
