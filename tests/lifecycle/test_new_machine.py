@@ -176,9 +176,8 @@ def test_t246_an_inline_description_is_kept_as_it_was() -> None:
     world.run(PROVISIONING, for_s=2)
     given = the_one(world)
 
-    assert given.metadata.annotations[names.COMPATIBILITY_PROVIDER] == (
-        '{"securityGroupSelector":{"a":"1"},"subnetSelector":{"a":"1","b":"2"}}'
-    )
+    # Karpenter's key karpenter.sh/compatibility/provider is invalid: the API server rejects it.
+    assert [key for key in given.metadata.annotations if key.count("/") > 1] == []
     assert given.spec.machine_template_ref is None
 
 

@@ -104,7 +104,10 @@ def test_machines_are_not_ordered_for_one_pod_without_end() -> None:
 
 def test_without_a_command_the_headline_tells_of_new_nodes(tmp_path: Path) -> None:
     plan = msgspec.convert(planned(written(tmp_path, POOL, *FULL, pending())), Plan)
-    assert sentences.headline(plan) == "No command: the cluster keeps its 1 node and gets 1 more."
+    assert sentences.headline(plan) == (
+        "No command: the cluster keeps its 1 node and gets 1 more. "
+        "Uses us-east-1 prices, not those of the cluster's region."
+    )
 
 
 def test_a_machine_that_has_drifted_before_its_launch_is_rolled(tmp_path: Path) -> None:

@@ -680,7 +680,7 @@ async def test_r17_a_pdb_holds_until_the_cloud_takes_the_instance():
 # Running commands.
 
 
-async def launching_command(c):
+async def _launching_command(c):
     """Let the node of ``web`` expire, and return it with the Machine that replaces it."""
     node = await c.web()
     await c.api.patch(kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 1}})
@@ -697,7 +697,7 @@ async def launching_command(c):
 @in_virtual_time
 async def test_r18_an_interrupted_replacement_cancels_its_command():
     async with cluster(boot_s=110, simulated=True) as c:
-        node, replacement = await launching_command(c)
+        node, replacement = await _launching_command(c)
         await c.world.machines.announce(instance_id(replacement.provider_id), SPOT_WARNING)
         await c.elapse(5)
 
@@ -710,7 +710,7 @@ async def test_r18_an_interrupted_replacement_cancels_its_command():
 @in_virtual_time
 async def test_r18_an_interrupted_candidate_uses_the_replacement_of_its_command():
     async with cluster(boot_s=110, simulated=True) as c:
-        node, replacement = await launching_command(c)
+        node, replacement = await _launching_command(c)
         await c.elapse(60)
         await c.world.machines.announce(node, SPOT_WARNING)
         await c.elapse(40)

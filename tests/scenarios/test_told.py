@@ -137,6 +137,10 @@ ELSEWHERE = {
     "deprovisioning_consolidation_timeouts": "docs/rulings.md",  # R46: never counts
     "deprovisioning_observed_machines": "tests/lifecycle/test_observed.py",
     "deprovisioning_observed_saving_usd_per_hour": "tests/lifecycle/test_observed.py",
+    "interruption_received_messages": "tests/scenarios/test_interruptions.py",
+    "interruption_deleted_messages": "tests/scenarios/test_interruptions.py",
+    "interruption_message_latency_time_seconds": "tests/scenarios/test_interruptions.py",
+    "interruption_actions_performed": "tests/scenarios/test_interruptions.py",
 }
 """Rows of the table that no story moves, and what holds them."""
 

@@ -166,9 +166,6 @@ def _annotations(view: View, provisioner: Provisioner, planned: NewMachine) -> d
         names.MANAGED_BY: view.identity.cluster,
         **made_from.stamps(view, provisioner),
     }
-    inline = provisioner.spec.provider
-    if inline is not None:
-        ours[names.COMPATIBILITY_PROVIDER] = msgspec.json.encode(inline, order="sorted").decode()
     return {**provisioner.spec.annotations, **ours}
 
 

@@ -89,8 +89,6 @@ NODE_TEMPLATE_HASH = "karpenter.k8s.aws/nodetemplate-hash"
 VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
 """On a Node, as its Machine's conditions say: one of the next two (R14); else another's mark."""
 MARK_EXPIRED, MARK_DRIFTED = "expired", "drifted"
-COMPATIBILITY_PROVIDER = "karpenter.sh/compatibility/provider"
-"""On a Machine whose provisioner describes its nodes inline: that description, as JSON."""
 KARPENTER_MANAGED_BY = "karpenter.sh/managed-by"
 EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
 

@@ -115,8 +115,6 @@ def _pruned(value: Any, shape: Shape) -> Any:
     kept = {k: _pruned(v, shape[k]) for k, v in value.items() if k in shape and v is not None}
     if isinstance(annotations := kept.get("annotations"), dict):
         kept["annotations"] = {
-            key: one
-            for key, one in annotations.items()
-            if key.startswith(ANNOTATION_PREFIXES) and key != names.COMPATIBILITY_PROVIDER
+            key: one for key, one in annotations.items() if key.startswith(ANNOTATION_PREFIXES)
         }
     return kept
