@@ -163,7 +163,7 @@ def test_t245_the_node_template() -> None:
     assert (given.name, given.kind, given.api_version) == ("gpu", "T", "x/v1")
 
 
-def test_t246_an_inline_description_is_kept_as_it_was() -> None:
+def test_t246_an_inline_provider_gets_a_machine_with_valid_annotations() -> None:
     inline = {"subnetSelector": {"b": "2", "a": "1"}, "securityGroupSelector": {"a": "1"}}
     any_type = [
         {"key": key, "operator": "DoesNotExist"}
