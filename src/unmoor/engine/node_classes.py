@@ -16,7 +16,7 @@ from unmoor.model.node_class import NodeClass
 from unmoor.model.node_template import AWSNodeTemplate, validate
 from unmoor.model.observation import Answer, Asked
 from unmoor.model.provisioner import Provisioner
-from unmoor.model.selection import Selection, empty_selectors, wish_of
+from unmoor.model.selection import Selection, empty_selectors, selection_in_status, wish_of
 from unmoor.model.snapshot import View
 
 AWS_SCHEME = "aws"
@@ -164,14 +164,7 @@ def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
     answer: Answer[Selection] | None = view.answer(Asked.SELECTION, wish_of(template).subject)
     if answer is not None and (selection := answer.result or answer.previous) is not None:
         return selection
-    status = template.status
-    if status.subnets is None:
-        return None
-    return Selection(
-        subnets=status.subnets,
-        security_groups=status.security_groups or (),
-        images=status.amis or (),
-    )
+    return selection_in_status(template)
 
 
 def _explain_missing(view: View, name: str) -> tuple[str, str]:

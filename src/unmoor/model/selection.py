@@ -49,6 +49,18 @@ def wish_of(template: AWSNodeTemplate) -> Wish:
     )
 
 
+def selection_in_status(template: AWSNodeTemplate) -> Selection | None:
+    """Return the discovery result stored in a template's status, None before the first."""
+    status = template.status
+    if status.subnets is None:
+        return None
+    return Selection(
+        subnets=status.subnets,
+        security_groups=status.security_groups or (),
+        images=status.amis or (),
+    )
+
+
 def wish_in(subject: str) -> Wish:
     """Return the wish that a subject stands for."""
     return msgspec.json.decode(subject, type=Wish)

@@ -28,7 +28,7 @@ from unmoor.model.node_template import AWSNodeTemplate, validate
 from unmoor.model.observation import Asked
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.requirement import Requirements
-from unmoor.model.selection import Selection, Wish, wish_of
+from unmoor.model.selection import Selection, Wish, selection_in_status, wish_of
 from unmoor.model.snapshot import View
 from unmoor.policy import made_from
 
@@ -148,7 +148,7 @@ def _dynamic(
     differing = [reason for reason, result in results.items() if isinstance(result, Difference)]
     if differing:
         before = _compare(
-            machine, instance, wish, said.previous or _from_status(template, said.result)
+            machine, instance, wish, said.previous or selection_in_status(template) or said.result
         )
         launched = machine.condition(MACHINE_LAUNCHED)
         launched_at = None if launched is None else launched.last_transition_time
@@ -158,17 +158,6 @@ def _dynamic(
                 results[reason] = UNCONFIRMED
     differences = [result for result in results.values() if isinstance(result, Difference)]
     return differences, {reason: why for reason, why in results.items() if isinstance(why, str)}
-
-
-def _from_status(template: AWSNodeTemplate, default: Selection) -> Selection:
-    status = template.status
-    if status.subnets is None:
-        return default
-    return Selection(
-        subnets=status.subnets,
-        security_groups=status.security_groups or (),
-        images=status.amis or (),
-    )
 
 
 def _compare(

@@ -19,6 +19,7 @@ from unmoor.model.settings import NAMESPACE
 from unmoor.policy.look import Look
 from unmoor.sim import virtual
 
+VIRTUAL_S = 300
 AUTO = "eks.amazonaws.com/instance-"
 BIG_DISK = [{"deviceName": "/dev/xvda", "ebs": {"volumeSize": "200Gi"}}]
 TAGS = [{"tags": {"net": "a"}}]
@@ -235,6 +236,15 @@ def test_an_unknown_provider_label_allows_only_types_seen_with_it(key):
     assert [key in entry.problem for entry in survey.left_out] == [True]
 
 
+def test_a_requirement_that_a_missing_label_satisfies_restricts_nothing():
+    key = "karpenter.k8s.aws/capacity-reservation-id"
+    plain, required = (
+        template_of(surveyed(pool(*terms), node_class(), *LONELY))
+        for terms in ((), [(key, "DoesNotExist")])
+    )
+    assert (required.problem, required.types) == ("", plain.types)
+
+
 def auto_mode(*requirements, conditions=()):
     labels = {names.COMPUTE_TYPE: "auto", f"{AUTO}category": "m", f"{AUTO}family": "m5"}
     return (
@@ -340,7 +350,7 @@ def test_a_replay_starts_nodes_as_the_plan_models_them():
     async def launch():
         async with Restored(survey) as world:
             instance = await world.cloud.create(request)
-            await world.clock.sleep(300)
+            await world.clock.sleep(VIRTUAL_S)
             [started] = world.stage.store.nodes_of(instance.provider_id)
             return instance, started, world.stage.store.get(kinds.CSI_NODES, started.name)
 

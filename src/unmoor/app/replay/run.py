@@ -135,8 +135,9 @@ class _Log:
             sold = (new.spec.instance_type, new.spec.zone, new.spec.capacity_type)
             self._bill.start(new.name, now_s, self._prices.get(sold) or None)
         elif old is None:
-            label = new.metadata.labels.get
-            sold = (label(names.INSTANCE_TYPE), label(names.ZONE), label(names.CAPACITY_TYPE))
+            labels = new.metadata.labels
+            capacity_type = names.capacity_type_in(labels)
+            sold = (labels.get(names.INSTANCE_TYPE), labels.get(names.ZONE), capacity_type)
             self._bill.start(new.name, now_s, self._prices.get(sold) or None)
 
     def _written(self, resource: kinds.Resource[Any], entry: Entry) -> None:

@@ -246,7 +246,8 @@ def _pool_requirements(
             labels[one.key] = given[one.key]
         elif wanted is not None and _is_unmodelled(one.key, types):
             values = _types_known_to_satisfy(found, pool, wanted, types) or ("none",)
-            kept.append(NodeSelectorRequirement(names.INSTANCE_TYPE, requirement.IN, values))
+            if set(values) != {kind.name for kind in types}:
+                kept.append(NodeSelectorRequirement(names.INSTANCE_TYPE, requirement.IN, values))
             labels |= {one.key: wanted.only_value} if wanted.only_value is not None else {}
             found.report(pool, f"{one}: only instance types known to satisfy it are launched")
         elif wanted is None or not _is_restricted(one):

@@ -17,6 +17,7 @@ from unmoor.engine import node_classes
 from unmoor.engine.places import capacity_of
 from unmoor.model import kinds, names, node_class, node_model, quantity, resources
 from unmoor.model.base import annotated, condition_of
+from unmoor.model.ec2_capacity import GIB
 from unmoor.model.instance import InstanceType
 from unmoor.model.machine import MACHINE_DRIFTED, READY
 from unmoor.model.node import Node
@@ -28,7 +29,7 @@ from unmoor.model.selection import Selection
 from unmoor.model.snapshot import View
 from unmoor.model.validation import cut
 
-AUTO_MODE_DISK = "80Gi"
+AUTO_MODE_DISK_BYTES = 80 * GIB
 
 
 def subnets_in(found: Inventory) -> Iterator[Subnet]:
@@ -52,7 +53,8 @@ def annotate(
     by_name = {kind.name: kind for kind in types}
     is_disk_unknown = template is None or converted.launch_template or _has_snapshot(converted)
     if is_disk_unknown and not imported.disk_bytes:
-        imported = replace(imported, disk_bytes=_smallest_disk(nodes, by_name))
+        default = AUTO_MODE_DISK_BYTES if imported.is_auto_mode else 0
+        imported = replace(imported, disk_bytes=_smallest_disk(nodes, by_name) or default)
     if converted.is_windows and not imported.windows_build:
         builds = {node.metadata.labels.get(names.WINDOWS_BUILD, "") for node in nodes}
         if converted.ami_family not in WINDOWS_BUILDS and len(builds) == 1:
@@ -138,7 +140,7 @@ def _from_auto_mode(found: Inventory, name: str) -> Imported:
     auto_class: v1.AutoModeClass | None = found.objects[kind].get(("", name))
     if auto_class is None:
         return Imported(is_trusted=True, is_auto_mode=True, problem=_missing(found, kind, name))
-    size = auto_class.spec.ephemeral_storage.size or AUTO_MODE_DISK
+    size = auto_class.spec.ephemeral_storage.size or AUTO_MODE_DISK_BYTES
     problem = _unready(auto_class) or _bad_size("spec.ephemeralStorage.size", size)
     return Imported(
         is_trusted=True,
