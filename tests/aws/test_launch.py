@@ -39,6 +39,14 @@ def only_launch(aws):
     return launch
 
 
+async def test_an_instance_is_labelled_with_its_zone_id(aws, cloud):
+    instance = await cloud.create(launch_request())
+
+    zones = aws.boto("ec2").describe_availability_zones()["AvailabilityZones"]
+    ids = {zone["ZoneName"]: zone["ZoneId"] for zone in zones}
+    assert instance.labels[names.ZONE_ID] == ids[instance.zone]
+
+
 async def test_t418_every_node_template_field_reaches_the_launch(aws, account, cloud):
     account.configure(tags={"cost-center": "1", "team": "all"})
     volume = BlockDevice(

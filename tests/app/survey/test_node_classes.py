@@ -215,7 +215,9 @@ def test_a_class_without_status_does_not_get_the_zones_of_another():
 )
 def test_a_broken_class_launches_nothing_and_check_says_why(broken, why):
     items = (pool(FEW), broken, *LONELY)
-    assert proposed(surveyed(*items)).command is None
+    survey = surveyed(*items)
+    assert proposed(survey).command is None
+    assert any(why in note for note in survey.warnings())
     result = CliRunner().invoke(main, ["check", "--from=-", "-o", "json"], input=listed(*items))
     assert result.exit_code == 1
     assert why in result.stdout

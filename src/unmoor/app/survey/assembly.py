@@ -125,6 +125,7 @@ def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey
         for pool in store.sorted(kinds.PROVISIONERS):
             adoption.put(store, node_classes.annotate(found, store, pool, offer.types))
         adoption.set_conditions(store, moment)
+    notes += node_classes.notes_on_unusable(store)
     if found.ignored:
         ignored = joined(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
         notes.append(f"ignored, as plans do not depend on them: {ignored}")

@@ -74,6 +74,15 @@ def annotate_unread(found: Inventory, provisioner: Provisioner) -> Provisioner:
     return _with(provisioner, Imported(is_trusted=True))
 
 
+def notes_on_unusable(view: View) -> Iterator[str]:
+    """Yield a note for each pool whose node class keeps it from launching."""
+    for pool in view.sorted(kinds.PROVISIONERS):
+        pool_class = node_classes.for_provisioner(view, pool)
+        if pool_class.problem:
+            called = f"{pool.converted_from or kinds.PROVISIONERS.kind} {pool.name}"
+            yield f"{called} launches no nodes: {pool_class.problem}; {pool_class.remedy}"
+
+
 def _with(provisioner: Provisioner, imported: Imported) -> Provisioner:
     text = msgspec.json.encode(imported, order="sorted").decode()
     return annotated(provisioner, {names.NODE_CLASS: text})
