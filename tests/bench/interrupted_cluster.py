@@ -1,6 +1,6 @@
 """Serves a generated cluster for the interruption benchmark until standard input ends.
 
-python -m tests.bench.interrupted_cluster NODES PODS
+python -m tests.bench.interrupted_cluster flood|warnings NODES PODS
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from unmoor.model import kinds, names
 from unmoor.sim import manifests
 from unmoor.sim.apiserver import ROOMY, Server
 from unmoor.sim.clusters import generator
+from unmoor.sim.clusters.mix import Mix
 from unmoor.sim.http import HttpFace
 
 SPARE = "spare"
@@ -33,11 +34,17 @@ def _needs_a_new_node(index, node):
     return manifests.pod(name, "default", spec, ownerReferences=[owner])
 
 
-async def serve(nodes, pods):
+async def serve(scenario, nodes, pods):
     gc.disable()
-    mix = mix_of(nodes, pods)
+    # In the flood every node is ours. The other cluster is that of the consolidation benchmark.
+    mix = mix_of(nodes, pods) if scenario == "flood" else Mix(seed=1, nodes=nodes, pods=pods)
     objects = [*generator.generate(mix, ec2_types())]
-    bodies = [body for ref, body in objects if ref.kind == kinds.NODES.kind]
+    managed = {
+        body["status"]["nodeName"]
+        for ref, body in objects
+        if ref.kind == kinds.MACHINES.kind and body["status"].get("nodeName")
+    }
+    bodies = [body for ref, body in objects if ref.kind == kinds.NODES.kind and ref.name in managed]
     instances = [body["metadata"]["name"] for body in bodies]
     objects += [instance_of(body, mix.cluster) for body in bodies]
     objects.append(manifests.provisioner(SPARE))
@@ -54,4 +61,4 @@ async def serve(nodes, pods):
 
 
 if __name__ == "__main__":
-    asyncio.run(serve(*map(int, sys.argv[1:])))
+    asyncio.run(serve(sys.argv[1], *map(int, sys.argv[2:])))

@@ -167,8 +167,7 @@ async def measure(scenario, queue, url, given):
 
 def _has_started(observed, machines):
     rows = ("machine", "disruption-conditions", "consistency")
-    is_stepped = all(observed.steps[row] >= machines for row in rows)
-    return is_stepped and observed.steps["deprovisioning"] > 0
+    return all(observed.steps[row] >= machines for row in rows)
 
 
 if __name__ == "__main__":

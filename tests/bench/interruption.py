@@ -68,7 +68,7 @@ class Queue:
 
 def _measure(aws, scenario, nodes, pods):
     queue, url = Queue(aws), f"{aws.endpoint}/{QUEUE}"
-    with server("tests.bench.interrupted_cluster", str(nodes), str(pods)) as (line, _):
+    with server("tests.bench.interrupted_cluster", scenario, str(nodes), str(pods)) as (line, _):
         if scenario == "flood":
             for instance_id in json.loads(line)["instances"]:
                 queue.send(events.spot_warning(instance_id))
@@ -106,7 +106,7 @@ def read(raw):
     yield Figure("warning to launch, the first since the start", first, "s", goal=2.0)
     yield Figure("warning to launch, median", percentile(sorted(later), 50), "s", goal=2.0)
     yield Figure("warning to launch, slowest", max(later), "s", goal=2.0)
-    yield Figure("the longest consolidation pass meanwhile", warnings["pass_s"], "s")
+    yield Figure("the longest consolidation pass that ended", warnings["pass_s"], "s")
     yield Figure("peak memory of the controller", warnings["peak_mb"] / GIB, "GiB", goal=1.5)
     yield Figure("steps that crashed", flood["crashes"] + warnings["crashes"], "", goal=0.0)
 

@@ -89,3 +89,17 @@ def test_overlapping_passes_restore_the_thresholds_when_the_last_ends():
         assert gc.get_threshold()[2] == NEVER
 
     assert gc.get_threshold() == DEFAULT
+
+
+def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
+    rests = GarbageRests(aside_least=1)
+    with rests.during_pass():
+        with rests.during_pass():
+            ring = Ring()
+        garbage = weakref.ref(ring)
+        del ring
+        with rests.during_pass():
+            kept = [[] for _ in range(GROWTH * gc.get_freeze_count())]
+
+        assert kept
+        assert garbage() is None

@@ -40,7 +40,7 @@ class GarbageRests:
 
     @contextmanager
     def during_pass(self) -> Iterator[None]:
-        """Search only what is new inside. The last of concurrent passes sets the rest aside."""
+        """Search only what is new inside; set aside what remains. Passes may overlap."""
         with self._lock:
             if not self._passes:
                 self._thresholds = gc.get_threshold()
@@ -53,7 +53,8 @@ class GarbageRests:
                 self._passes -= 1
                 if not self._passes:
                     gc.set_threshold(*self._thresholds)
-                    self._set_aside()
+                # After each one: overlapping passes may never all be over, and garbage would grow.
+                self._set_aside()
 
     def _set_aside(self) -> None:
         gc.freeze()
