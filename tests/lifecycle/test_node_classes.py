@@ -87,6 +87,9 @@ def test_an_inline_provider_reaches_the_launch():
         ((), None, "awsnodetemplate/class does not exist"),
         ((template(amiFamily="AL7"),), None, "awsnodetemplate/class: spec.amiFamily"),
         ((template({"subnets": []}),), None, "spec.subnetSelector matches nothing"),
+        ((template(userData="SECRET" * 3000),), None, "spec.userData has 18,000 bytes"),
+        ((template(amiFamily="Bottlerocket", userData="[SECRET"),), None, "is not valid TOML"),
+        ((template(),), Answer(MOMENT, replace(FOUND, images=())), "use a family with images"),
         ((template(),), Answer(MOMENT, problem=FAILED), "discovery failed: access denied"),
     ],
 )
@@ -96,6 +99,12 @@ def test_the_provisioner_reports_its_broken_class(objects, answer, problem):
     [event] = [effect for effect in step.effects if isinstance(effect, Publish)]
     assert event.reason == "NodeClassNotReady"
     assert problem in event.message
+    assert "SECRET" not in event.message
+
+
+def test_comments_do_not_count_against_the_size_of_bottlerocket_user_data():
+    commented = template(amiFamily="Bottlerocket", userData="# comment\n" * 3000)
+    assert node_classes.for_provisioner(view_of(commented), pool()).problem == ""
 
 
 def test_the_simulated_cloud_needs_no_template():

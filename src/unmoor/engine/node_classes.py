@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sized
 
 import msgspec
 
-from unmoor.model import names, node_class, node_model
+from unmoor.model import names, node_class, node_model, user_data
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.instance import InstanceType
 from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
@@ -180,6 +180,11 @@ def _check_template(
 ) -> tuple[str, str]:
     if errors := validate(template):
         return f"{errors[0].field}: {errors[0].problem}", errors[0].remedy
+    is_ec2 = view.identity.scheme == AWS_SCHEME
+    if is_ec2 and (
+        found := user_data.find_problem(template.ami_family, template.spec.user_data or "")
+    ):
+        return found
     wish, status = wish_of(template), template.status
     answer = view.answer(Asked.SELECTION, wish.subject)
     if selection is None:
@@ -191,5 +196,8 @@ def _check_template(
         listed = {"spec.subnetSelector": (), "spec.securityGroupSelector": status.security_groups}
         empty = [path for path in empty if listed.get(path, status.amis) is not None]
     if empty:
-        return f"{empty[0]} matches nothing", "correct it, or tag the resources"
+        remedy = "correct it, or tag the resources"
+        if empty[0] == "spec.amiFamily":
+            remedy = "use a family with images for this Kubernetes version, or set spec.amiSelector"
+        return f"{empty[0]} matches nothing", remedy
     return "", ""

@@ -263,7 +263,7 @@ def _waiting(
         reason=Reason.LAUNCH_FAILED,
         message=(
             f"machine {machine.name} was not launched ({problem.kind}): {message}; "
-            f"{'mend what it asks for' if is_theirs else 'it is tried again'}"
+            f"{'it fails until that is corrected' if is_theirs else 'it is tried again'}"
         ),
         evidence={
             "attempt": _number_of(machine),

@@ -14,10 +14,8 @@ from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, build_c
 from unmoor.model.node_class import NodeClass
 from unmoor.model.node_template import CUSTOM_AMI_FAMILY
 from unmoor.model.taint import Taint
+from unmoor.model.user_data import MAX_BYTES, SIZE_REMEDY
 from unmoor.runtime.ports import CloudError
-
-MAX_BYTES = 16_384
-"""EC2's limit, before base64 encoding."""
 
 _RENDERERS: Mapping[str, Callable[[JoinConfig, str], str]] = {
     "AL2023": al2023.render,
@@ -64,5 +62,5 @@ def _check_size(rendered: str, user_data: str) -> None:
     if size > MAX_BYTES:
         raise UserDataError(
             f"spec.userData ({len(user_data.encode()):,} bytes) gives {size:,} bytes of user data "
-            f"and EC2 allows {MAX_BYTES:,}; shorten it, or download long scripts at boot"
+            f"and EC2 allows {MAX_BYTES:,}; {SIZE_REMEDY}"
         )

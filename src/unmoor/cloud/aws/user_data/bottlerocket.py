@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 import tomllib
 from typing import Any
 
 import tomli_w
 
 from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, as_strings, drop_unset
+from unmoor.model.user_data import TOML_REMEDY, describe_toml_error
 
-_ERROR_POSITION = re.compile(r" \(at (line \d+, column \d+|end of document)\)$")
 _BOUND_DIRECTORIES = ("/var/lib/containerd", "/var/lib/kubelet", "/var/log/pods")
 _RAID0_COMMAND = {
     "commands": [
@@ -28,12 +27,7 @@ def render(config: JoinConfig, user_data: str) -> str:
     try:
         return tomli_w.dumps(_merge(tomllib.loads(user_data), config))
     except (ValueError, RecursionError) as error:
-        # The parser's message can quote the document.
-        position = match[0] if (match := _ERROR_POSITION.search(str(error))) else ""
-        raise UserDataError(
-            f"spec.userData is not valid TOML{position}, which Bottlerocket requires; "
-            "correct it, or change spec.amiFamily"
-        ) from None
+        raise UserDataError(f"{describe_toml_error(error)}; {TOML_REMEDY}") from None
 
 
 def _merge(document: dict[str, Any], config: JoinConfig) -> dict[str, Any]:
