@@ -21,13 +21,14 @@ from unmoor.sim.clusters.mix import Mix
 from unmoor.sim.http import HttpFace
 
 SPARE = "spare"
-"""The Provisioner that launches the replacements."""
+"""The Provisioner of the replacements. It is tainted, so that it launches nothing else."""
 WARNED = 6
 
 
 def _needs_a_new_node(index, node):
     """A pod on ``node`` that fits no existing node, nor the replacement of another such pod."""
     spec = manifests.pod_spec(nodeName=node, nodeSelector={names.PROVISIONER_NAME: SPARE})
+    spec["tolerations"] = [{"key": SPARE, "operator": "Exists"}]
     spec["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 18080}]
     name = f"warned-{index}"
     owner = {"apiVersion": "v1", "kind": "Custom", "name": name, "uid": name, "controller": True}
@@ -42,12 +43,14 @@ async def serve(scenario, nodes, pods):
     managed = {
         body["status"]["nodeName"]
         for ref, body in objects
-        if ref.kind == kinds.MACHINES.kind and body["status"].get("nodeName")
+        if ref.kind == kinds.MACHINES.kind
+        and body["status"].get("nodeName")
+        and body["metadata"].get("annotations", {}).get(names.MANAGED_BY) == mix.cluster
     }
     bodies = [body for ref, body in objects if ref.kind == kinds.NODES.kind and ref.name in managed]
     instances = [body["metadata"]["name"] for body in bodies]
     objects += [instance_of(body, mix.cluster) for body in bodies]
-    objects.append(manifests.provisioner(SPARE))
+    objects.append(manifests.provisioner(SPARE, taints=[{"key": SPARE, "effect": "NoSchedule"}]))
     objects += [_needs_a_new_node(index, node) for index, node in enumerate(instances[:WARNED])]
     server = Server(wall, seed=1, manners=ROOMY)
     await loading.load(server, objects, cluster=mix.cluster)

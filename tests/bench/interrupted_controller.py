@@ -12,7 +12,7 @@ import msgspec
 
 from tests.aws import events
 from tests.bench.gauges import Stopwatch, memory_mb
-from tests.bench.interrupted_cluster import WARNED
+from tests.bench.interrupted_cluster import SPARE, WARNED
 from tests.bench.looking import Reluctant
 from unmoor.app import logs
 from unmoor.app.collecting import settle
@@ -49,7 +49,8 @@ class TimedCloud(SimulatedCloud):
         self.launches = asyncio.Queue()
 
     async def create(self, request):
-        self.launches.put_nowait(request)
+        if request.machine.startswith(SPARE):
+            self.launches.put_nowait(request)
         return await super().create(request)
 
 
@@ -98,8 +99,6 @@ async def _warnings(instances, cloud, send):
     launch_s = []
     for instance_id in instances[:WARNED]:
         await asyncio.sleep(QUIET_S)
-        while not cloud.launches.empty():
-            cloud.launches.get_nowait()
         watch = Stopwatch()
         await send(events.spot_warning(instance_id))
         await asyncio.wait_for(cloud.launches.get(), LIMIT_S)
