@@ -126,3 +126,16 @@ async def test_throttling_among_fleet_errors_is_not_a_stock_out(aws, account):
 
         assert (raised.value.kind, raised.value.sold_out) == ("rate-limited", ())
         assert_only_instance(account, await cloud.create(REQUEST))
+
+
+async def test_rejected_fleet_is_not_followed_by_one_with_the_next_client_token(aws, account):
+    """EC2 has no record of a rejected call, so after a restart its repeat may launch."""
+    aws.fail("ec2:CreateFleet", "MaxFleetCountExceeded")
+    async with account.connect() as cloud:
+        with pytest.raises(CloudError, match="quota") as raised:
+            await cloud.create(REQUEST)
+
+    assert raised.value.kind == "insufficient-capacity"
+    assert [offering.capacity_type for offering in raised.value.sold_out] == [names.SPOT] * 3
+    async with account.connect() as restarted:
+        assert_only_instance(account, await restarted.create(REQUEST))

@@ -7,6 +7,7 @@ nothing, and may not show a new instance for minutes. So:
 * The n-th fleet of a launch has the client token ``hash(launch token, n)``. Fleet n + 1 is sent
   only after EC2 has answered that fleet n launched nothing. A restarted process starts at 0, and
   gets either the earlier answer or a parameter mismatch.
+* A rejected call is no such answer: EC2 has no record of it, so its repeat may launch.
 * A mismatch means that an earlier call reached EC2. Only the tag is checked from then on.
 * Every other error keeps the launch token, except for a lack of capacity.
 """
@@ -124,7 +125,12 @@ class Launcher:
         sold_out: list[OfferingName] = []
         failures: list[JSON] = []
         for fleet in fleets:
-            response = await self._create_fleet(request, state, fleet)
+            try:
+                response = await self._create_fleet(request, state, fleet)
+            except AwsError as error:
+                if rejected := self._record_stock_outs(fleet, [{"ErrorCode": error.code}]):
+                    error.sold_out = (*sold_out, *rejected)
+                raise
             failures = response.get("Errors", [])
             sold_out += self._record_stock_outs(fleet, failures)
             if result := _launched(response):
@@ -170,9 +176,7 @@ class Launcher:
         except AwsError as error:
             if error.kind != "rate-limited":
                 state.unanswered = None
-            if error.code not in errors.NO_CAPACITY:
-                raise
-            response = {"Errors": [{"ErrorCode": error.code}]}
+            raise
         state.unanswered = None
         state.spent += not _launched(response)
         return response
