@@ -144,6 +144,18 @@ async def test_cluster_settings_replace_eks_discovery(aws, account, cloud):
     assert (node.endpoint, node.ca_bundle) == ("https://api.example", "Y2E=")
 
 
+async def test_throttled_eks_discovery_launches_no_node_with_a_guessed_dns(aws, account, cloud):
+    aws.fail("eks:DescribeCluster", "TooManyRequestsException", times=99, status=429)
+    account.configure(cluster_endpoint="https://api.example", cluster_ca_bundle="Y2E=")
+    images = {"aws-ids": aws.add_image("mine", owner="self")}
+    selectors = Wish(family="AL2", images=images, subnets=SELECTOR, security_groups=SELECTOR)
+
+    with pytest.raises(CloudError, match="eks:DescribeCluster"):
+        await cloud.create(launch_request(node_class=node_class("AL2", selectors=selectors)))
+
+    assert account.live_instances() == {}
+
+
 async def test_ipv6_cluster_gets_a_primary_ipv6_address(aws, account, cloud):
     cluster = account.eks | {"kubernetesNetworkConfig": {"serviceIpv6Cidr": "fd00:1::/108"}}
     aws.handlers["eks:DescribeCluster"] = lambda _: {"cluster": cluster}

@@ -68,7 +68,8 @@ class ClusterInfoProvider:
             self._described = await self._describe(name)
         except PortError as error:
             is_configured = settings.aws.cluster_endpoint and settings.aws.cluster_ca_bundle
-            if last is None and not (is_configured and isinstance(error, CloudError)):
+            is_permanent = isinstance(error, CloudError) and error.kind != "rate-limited"
+            if last is None and not (is_configured and is_permanent):
                 raise
             self._described = last or ClusterInfo(name=name)
         self._refresh_at = now + settings.cadence.discovery_memory_s
