@@ -102,7 +102,8 @@ class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):
     ephemeral_device: str = "/dev/xvda"
     """The block device that backs ephemeral storage."""
     disk_bytes: int = DISK_BYTES
-    default_volumes: int = 1
+    other_volumes: tuple[tuple[str, int], ...] = ()
+    """Device and bytes of each further volume of a node without block device mappings."""
 
 
 _AL2_LIKE = AmiFamily()
@@ -120,7 +121,7 @@ AMI_FAMILIES: Mapping[str, AmiFamily] = {
         has_pods_per_core=False,
         has_eviction_soft=False,
         ephemeral_device="/dev/xvdb",
-        default_volumes=2,
+        other_volumes=(("/dev/xvda", 4 * GIB),),
     ),
     "Ubuntu": AmiFamily(ephemeral_device="/dev/sda1"),
     "Windows2019": _WINDOWS,

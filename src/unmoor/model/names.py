@@ -207,7 +207,6 @@ INSTANCE_FAMILY = "karpenter.k8s.aws/instance-family"
 INSTANCE_GENERATION = "karpenter.k8s.aws/instance-generation"
 INSTANCE_SIZE = "karpenter.k8s.aws/instance-size"
 INSTANCE_CPU = "karpenter.k8s.aws/instance-cpu"
-INSTANCE_MEMORY = "karpenter.k8s.aws/instance-memory"
 
 AUTO_MODE_GROUP = "eks.amazonaws.com"
 AUTO_MODE_LABEL_PREFIX = f"{AUTO_MODE_GROUP}/instance-"

@@ -81,8 +81,8 @@ def configured_disk_bytes(node_class: NodeClass) -> int | None:
 
 def count_extra_volumes(node_class: NodeClass) -> int:
     """Return how many EBS volumes a node boots with beside its root volume."""
-    default = ec2_capacity.family_named(node_class.ami_family).default_volumes
-    return max(len(node_class.block_device_mappings), default) - 1
+    family = ec2_capacity.family_named(node_class.ami_family)
+    return max(len(node_class.block_device_mappings) - 1, len(family.other_volumes))
 
 
 def _volume_bytes(mapping: BlockDeviceMapping) -> int | None:

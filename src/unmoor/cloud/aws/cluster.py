@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -16,9 +15,6 @@ if TYPE_CHECKING:
     from unmoor.cloud.aws.client import AwsClient
     from unmoor.cloud.plugins import CloudContext
 
-DNS_ADDRESS_INDEX = 10
-"""EKS gives the kube-dns Service the tenth address of the Service range."""
-
 
 class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
     """``ca_bundle`` is base64 PEM, ``version`` is like ``1.33``; "" where unknown."""
@@ -29,6 +25,7 @@ class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
     service_cidr: str = ""
     dns_ip: str = ""
+    """Overrides the DNS address that follows from ``service_cidr``."""
 
     @property
     def is_ipv6(self) -> bool:
@@ -94,5 +91,4 @@ class ClusterInfoProvider:
             ca_bundle=cluster.get("certificateAuthority", {}).get("data", ""),
             version=cluster.get("version", ""),
             service_cidr=cidr,
-            dns_ip=str(ip_network(cidr, strict=False)[DNS_ADDRESS_INDEX]) if cidr else "",
         )

@@ -49,7 +49,6 @@ TEMPLATE_NOT_FOUND = frozenset(
 TEMPLATE_EXISTS = "InvalidLaunchTemplateName.AlreadyExistsException"
 INSTANCE_NOT_FOUND = "InvalidInstanceID.NotFound"
 TOKEN_MISMATCH = "IdempotentParameterMismatch"  # noqa: S105 - an error code
-DRY_RUN_ALLOWED = "DryRunOperation"
 
 CREDENTIALS_REMEDY = "check the controller's AWS credentials (IRSA or Pod Identity) and its clock"
 _NEW_ACCOUNT_REMEDY = "finish the verification of the AWS account"

@@ -8,6 +8,7 @@ from datetime import datetime
 from unmoor.cloud.aws import filters, tags
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
+from unmoor.cloud.ec2_specs import ARCHITECTURES
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.node_template import AMI
@@ -18,7 +19,6 @@ NAME_KEY = "aws::name"
 OWNERS_KEY = "aws::owners"
 DEFAULT_OWNERS = "self,amazon"
 """For a search by name: any account can publish an image under any name."""
-ARCHITECTURES = {"x86_64": "amd64", "arm64": "arm64"}
 
 _GPU_COUNT = f"{names.INSTANCE_LABEL_PREFIX}gpu-count"
 _ACCELERATOR_COUNT = f"{names.INSTANCE_LABEL_PREFIX}accelerator-count"

@@ -15,23 +15,15 @@ from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names, quantity
 from unmoor.model.base import JSON, without_nulls
-from unmoor.model.ec2_capacity import GIB
+from unmoor.model.ec2_capacity import GIB, family_named
 from unmoor.model.moment import MINUTE
 from unmoor.model.node_class import NodeClass
-from unmoor.model.node_template import BlockDevice, BlockDeviceMapping
+from unmoor.model.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.runtime.ports import Clock
 
 NAME_PREFIX = "unmoor.dev/"
 UNUSED_TTL_S = 10 * MINUTE
 DEFAULT_HOP_LIMIT = 2
-
-_DEFAULT_VOLUMES = {
-    "Bottlerocket": {"/dev/xvda": "4Gi", "/dev/xvdb": "20Gi"},
-    "Windows2019": {"/dev/sda1": "50Gi"},
-    "Windows2022": {"/dev/sda1": "50Gi"},
-    "Custom": {},
-}
-_LINUX_VOLUMES = {"/dev/xvda": "20Gi"}
 
 
 class LaunchTemplate(msgspec.Struct, frozen=True):
@@ -85,11 +77,18 @@ def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str
 
 
 def _mappings(node_class: NodeClass) -> Sequence[BlockDeviceMapping]:
-    return node_class.block_device_mappings or [
+    if node_class.block_device_mappings or node_class.ami_family == CUSTOM_AMI_FAMILY:
+        return node_class.block_device_mappings
+    family = family_named(node_class.ami_family)
+    return [
         BlockDeviceMapping(
-            device_name=device, ebs=BlockDevice(volume_size=size, volume_type="gp3", encrypted=True)
+            device_name=device,
+            ebs=BlockDevice(volume_size=str(size_bytes), volume_type="gp3", encrypted=True),
         )
-        for device, size in _DEFAULT_VOLUMES.get(node_class.ami_family, _LINUX_VOLUMES).items()
+        for device, size_bytes in (
+            *family.other_volumes,
+            (family.ephemeral_device, family.disk_bytes),
+        )
     ]
 
 

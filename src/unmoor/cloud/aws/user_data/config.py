@@ -9,7 +9,7 @@ import msgspec
 
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.model.kubelet import KubeletConfiguration
-from unmoor.model.node_class import NodeClass
+from unmoor.model.node_class import RAID0, NodeClass
 from unmoor.model.taint import Taint, merge
 
 _RESERVED_DOMAINS = (".kubernetes.io", ".k8s.io")
@@ -65,7 +65,7 @@ def build_config(
         kubelet=msgspec.structs.replace(
             kubelet, max_pods=max_pods, cluster_dns=kubelet.cluster_dns or _default_dns(cluster)
         ),
-        uses_raid0=node_class.instance_store_policy == "RAID0",
+        uses_raid0=node_class.instance_store_policy == RAID0,
     )
 
 
@@ -90,6 +90,6 @@ def _default_dns(cluster: ClusterInfo) -> tuple[str, ...]:
     if cluster.dns_ip:
         return (cluster.dns_ip,)
     try:
-        return (str(ipaddress.ip_network(cluster.service_cidr)[_DNS_ADDRESS_OFFSET]),)
+        return (str(ipaddress.ip_network(cluster.service_cidr, strict=False)[_DNS_ADDRESS_OFFSET]),)
     except (ValueError, IndexError):
         return ()
