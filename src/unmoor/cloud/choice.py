@@ -103,7 +103,8 @@ def labels_of(
     instance_type: InstanceType, *, zone: str, capacity_type: str, extra: dict[str, str]
 ) -> dict[str, str]:
     """Return the labels of a machine: those of its offering win over those asked for."""
-    zone_id = next((sold.zone_id for sold in instance_type.offerings if sold.zone == zone), "")
+    offerings = instance_type.offerings
+    zone_id = next((offering.zone_id for offering in offerings if offering.zone == zone), "")
     return {
         **extra,
         **instance_type.labels,
@@ -123,7 +124,7 @@ def named_types(types: Iterable[InstanceType], request: LaunchRequest) -> tuple[
 def suitable(types: Iterable[InstanceType], request: LaunchRequest) -> Iterator[Choice]:
     """Yield the offerings that meet a request, available or not. Raises RequirementError."""
     wanted = _requirements(request)
-    of_the_type = Requirements.all_of(one for one in wanted if one.key not in OFFERING_KEYS)
+    of_the_type = Requirements.all_of(term for term in wanted if term.key not in OFFERING_KEYS)
     allows = offering_filter(wanted)
     named = wanted.get(names.INSTANCE_TYPE)
     for one in types:

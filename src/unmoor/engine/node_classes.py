@@ -8,6 +8,7 @@ import msgspec
 
 from unmoor.model import names, node_class, node_model, user_data
 from unmoor.model.aws_settings import AWSSettings
+from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.instance import InstanceType
 from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
 from unmoor.model.machine import Machine
@@ -18,9 +19,6 @@ from unmoor.model.observation import Answer, Asked
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.selection import Selection, empty_selectors, selection_in_status, wish_of
 from unmoor.model.snapshot import View
-
-AWS_SCHEME = "aws"
-"""Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``."""
 
 
 class PoolClass(msgspec.Struct, frozen=True):
@@ -168,6 +166,7 @@ def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
 
 
 def _explain_missing(view: View, name: str) -> tuple[str, str]:
+    """Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``."""
     if not name or view.identity.scheme != AWS_SCHEME:
         return "", ""
     if error := view.broken(NODE_TEMPLATES).get(("", name)):

@@ -18,6 +18,7 @@ from unmoor.lifecycle.effects import Avoid, add_finalizer, own, owner
 from unmoor.lifecycle.launch import given_up
 from unmoor.lifecycle.step import Step, join, spoken
 from unmoor.model import names
+from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.kinds import ref_of
 from unmoor.model.machine import MACHINE_REGISTERED, Machine
 from unmoor.model.moment import Moment
@@ -309,7 +310,7 @@ def _give_up(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
 
 
 def _usual_cause(view: View, machine: Machine) -> str:
-    if view.identity.scheme != "aws" or not machine.is_launched:
+    if view.identity.scheme != AWS_SCHEME or not machine.is_launched:
         return ""
     return (
         ". On EKS the usual cause is a node role without an access entry: create one of type "

@@ -292,7 +292,7 @@ class Order:
         self._names: dict[str, str] = {}
         self._taken: set[str] = set()
         self._made: dict[str, Made] = {}
-        self._sold = {template.provisioner: template.resolved for template in scene.templates}
+        self._types = {template.provisioner: template.resolved for template in scene.templates}
         pods = {pod.key: pod for pod in wanting.pods}
         for planned in plan.machines:
             if len(self.creates) < CREATED_MAX:
@@ -306,8 +306,8 @@ class Order:
         name = new_machine.name_for(view, provisioner.name, opener, self._taken)
         self._taken.add(name)
         self._names[planned.name] = name
-        sold = self._sold.get(provisioner.name, {})
-        self.creates.append(new_machine.create(view, provisioner, planned, name, sold))
+        types = self._types.get(provisioner.name, {})
+        self.creates.append(new_machine.create(view, provisioner, planned, name, types))
         made, pods = self._made.get(provisioner.name, Made()), planned.pods
         self._made[provisioner.name] = Made(
             made.machines + 1,

@@ -73,6 +73,8 @@ class Event(Object):
     last_timestamp: datetime | None = None
 
 
+AWS_SCHEME = "aws"
+"""Of the provider ids of EC2 instances: ``aws:///zone/i-1``."""
 SIMULATED_SCHEME = "sim"
 """Of the provider ids of simulated machines: ``sim:///zone/name``."""
 SIMULATED_SHELF = Ref("ConfigMap", "unmoor-sim-cloud", namespace="kube-system")

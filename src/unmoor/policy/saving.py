@@ -21,16 +21,16 @@ def saving_usd_per_h(view: View, command: Command) -> float | None:
     the dearest offering.
     """
     pools = {new.provisioner for new in command.replacements}
-    sold = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
+    types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
     before = Costs(view).of_nodes(filter(None, (view.node(one.name) for one in command.nodes)))
     after = sum(
         min(
             (
-                worst_price(sold[one.provisioner][name], one.requirements)
-                for name in one.instance_types
+                worst_price(types[new.provisioner][name], new.requirements)
+                for name in new.instance_types
             ),
             default=inf,
         )
-        for one in command.replacements
+        for new in command.replacements
     )
     return before - after if before is not None and isfinite(after) else None

@@ -55,11 +55,11 @@ class Interruptor:
 
     async def run(self, end_s: float) -> None:
         """Send a few interruptions until ``end_s``."""
-        clock, dice = self._world.clock, self._events
+        clock, rng = self._world.clock, self._events
         start_s = clock.now().mono
-        for at_s in sorted(dice.uniform(start_s, end_s) for _ in range(dice.randint(2, 6))):
+        for at_s in sorted(rng.uniform(start_s, end_s) for _ in range(rng.randint(2, 6))):
             await clock.sleep(at_s - clock.now().mono)
-            event = dice.choice(("spot warning", *EVENTS))
+            event = rng.choice(("spot warning", *EVENTS))
             instances = [
                 instance
                 for instance in self._truth.all("Instance")
@@ -68,7 +68,7 @@ class Interruptor:
             ]
             if instances:
                 # The newest instance is often a command's replacement, or has no node yet.
-                await self._send(event, dice.choice((instances[-1], dice.choice(instances))))
+                await self._send(event, rng.choice((instances[-1], rng.choice(instances))))
 
     async def _send(self, event: str, instance: JSON) -> None:
         name = true.name(instance)

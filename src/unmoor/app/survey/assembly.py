@@ -20,9 +20,8 @@ from unmoor.app.survey import adoption, files, gaps, karpenter, node_classes, no
 from unmoor.app.survey.inventory import Inventory
 from unmoor.app.survey.offerings import Prices
 from unmoor.app.survey.result import Controller, Survey
-from unmoor.engine.node_classes import AWS_SCHEME
 from unmoor.model import kinds, names, settings
-from unmoor.model.cluster import SIMULATED_SCHEME
+from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
 from unmoor.model.instance import InstanceType
 from unmoor.model.moment import Moment, utc
 from unmoor.model.observation import Answer, Asked

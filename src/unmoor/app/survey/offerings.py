@@ -168,7 +168,9 @@ def _find_zones(nodes: Sequence[Node], subnets: Sequence[Subnet]) -> dict[str, s
 
 
 def _with_zone_ids(kind: InstanceType, zones: Mapping[str, str]) -> InstanceType:
-    offerings = (replace(sold, zone_id=zones.get(sold.zone, "")) for sold in kind.offerings)
+    offerings = (
+        replace(offering, zone_id=zones.get(offering.zone, "")) for offering in kind.offerings
+    )
     return replace(kind, offerings=tuple(offerings))
 
 

@@ -14,10 +14,10 @@ from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names
 from unmoor.model.base import JSON
+from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, price_at
 from unmoor.runtime.ports import CloudError, PortError
 
-SCHEME = "aws"
 MAX_FILTER_VALUES = 200
 MAX_TERMINATIONS = 500
 PAGE_SIZE = 200
@@ -25,14 +25,14 @@ PAGE_SIZE = 200
 DESCRIBE_IDLE_S = 0.03
 TERMINATE_IDLE_S = 0.5
 
-_PROVIDER_ID = re.compile(rf"{SCHEME}:///([^/]+)/(i-[0-9a-z]+)")
+_PROVIDER_ID = re.compile(rf"{AWS_SCHEME}:///([^/]+)/(i-[0-9a-z]+)")
 _PER_INSTANCE_ERRORS = {errors.INSTANCE_NOT_FOUND, "OperationNotPermitted", "UnauthorizedOperation"}
 """One instance can cause these, and then fails its whole batch."""
 
 
 def provider_id(zone: str, instance_id: str) -> str:
     """Return the ``spec.providerID`` that the instance's node will have."""
-    return f"{SCHEME}:///{zone}/{instance_id}"
+    return f"{AWS_SCHEME}:///{zone}/{instance_id}"
 
 
 class Instances:

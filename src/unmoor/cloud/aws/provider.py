@@ -17,6 +17,7 @@ from unmoor.cloud.aws.instance_types import InstanceTypeProvider
 from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.aws.launch import Launcher
 from unmoor.cloud.plugins import CloudContext
+from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.node_model import resolve_types
 from unmoor.model.selection import Selection, Wish, empty_selectors
@@ -42,7 +43,7 @@ async def connect(context: CloudContext) -> AsyncIterator[AwsCloud]:
 class AwsCloud:
     """Implements ``runtime.ports.Cloud``."""
 
-    scheme = instances.SCHEME
+    scheme = AWS_SCHEME
 
     def __init__(self, client: AwsClient, context: CloudContext) -> None:
         """Assemble the parts; nothing is sent yet."""

@@ -195,8 +195,8 @@ class Projection(View):
         """Create a Machine that is not launched yet, numbered after ``prefix``."""
         name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
         assert provisioner is not None, planned.provisioner
-        sold = node_classes.resolve_for_pool(self, provisioner.name)
-        body = new_machine.create(self, provisioner, planned, name, sold, purpose).body
+        types = node_classes.resolve_for_pool(self, provisioner.name)
+        body = new_machine.create(self, provisioner, planned, name, types, purpose).body
         machine = msgspec.convert(body, Machine)
         machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
         self.put(machine)
