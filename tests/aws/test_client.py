@@ -84,6 +84,13 @@ def test_missing_region_names_the_variable(aws, monkeypatch):
         AwsClient(AWSSettings, aws.clock)
 
 
+def test_malformed_region_is_refused_at_start(aws, monkeypatch):
+    monkeypatch.setenv("AWS_REGION", "us east")
+
+    with pytest.raises(CloudError, match="'us east' is not a region; set AWS_REGION"):
+        AwsClient(AWSSettings, aws.clock)
+
+
 async def test_role_is_assumed_once_and_follows_the_settings(aws):
     settings = [AWSSettings()]
     async with AwsClient(lambda: settings[0], aws.clock) as client:

@@ -204,7 +204,7 @@ async def test_a_denied_variant_fails_the_whole_result(aws, discovery):
     ("family", "message"),
     [
         ("AL2", "no images for Kubernetes 1.33.*set spec.amiFamily to AL2023"),
-        ("Ubuntu", "Ubuntu has no default images; set spec.amiSelector"),
+        ("Ubuntu", "Ubuntu has no default images; set spec.amiSelector with amiFamily Custom"),
     ],
 )
 async def test_a_family_without_images_names_the_remedy(discovery, family, message):

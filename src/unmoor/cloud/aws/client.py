@@ -15,7 +15,7 @@ from aiobotocore.credentials import (
     AioDeferredRefreshableCredentials,
 )
 from aiobotocore.session import AioSession
-from botocore import exceptions, loaders, xform_name
+from botocore import exceptions, loaders, utils, xform_name
 
 from unmoor import __version__
 from unmoor.cloud.aws import errors
@@ -67,6 +67,12 @@ class AwsClient:
             raise CloudError("invalid", f"{error}; check AWS_PROFILE and ~/.aws/config") from None
         if not self.region:
             raise CloudError("invalid", "no AWS region is configured; set AWS_REGION")
+        try:
+            utils.validate_region_name(self.region)
+        except exceptions.InvalidRegionError:
+            raise CloudError(
+                "invalid", f"{self.region!r} is not a region; set AWS_REGION to one like us-east-1"
+            ) from None
         self._sessions: dict[tuple[str, float], AioSession] = {}
         self._clients: dict[tuple[AioSession, str, str], Any] = {}
         self._buckets: dict[str, TokenBucket] = {}

@@ -72,7 +72,7 @@ def check_family(family: str) -> None:
         raise CloudError(
             "invalid",
             f"spec.amiFamily {family} has no default images; "
-            "set spec.amiSelector, or use amiFamily AL2023 or Bottlerocket",
+            "set spec.amiSelector with amiFamily Custom, or use AL2023 or Bottlerocket",
         )
 
 

@@ -1,0 +1,20 @@
+"""When the interruption queue is read."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests import builders
+from unmoor.lifecycle import interruption_polling
+from unmoor.model.aws_settings import AWSSettings
+from unmoor.model.settings import Settings
+from unmoor.model.snapshot import View
+
+
+@pytest.mark.parametrize(("cluster", "receives"), [("shop", 1), ("", 0)])
+def test_the_queue_is_read_only_with_a_cluster_name(cluster, receives):
+    view = View.of(
+        identity=replace(builders.IDENTITY, cluster=cluster, has_interruptions=True),
+        settings=Settings(aws=AWSSettings(interruption_queue_name="notices")),
+    )
+    step = interruption_polling.receive(view, "", None, builders.moment())
+    assert len(step.effects) == receives
