@@ -103,6 +103,7 @@ async def _warnings(instances, cloud, send):
         await send(events.spot_warning(instance_id))
         await asyncio.wait_for(cloud.launches.get(), LIMIT_S)
         launch_s.append(watch.wall_s)
+        print(f"  launch {launch_s[-1]:.1f} s after the warning", file=sys.stderr)
     return {"launch_s": launch_s}
 
 
@@ -142,6 +143,7 @@ async def measure(scenario, queue, url, given):
         work = [*map(tasks.create_task, (controller.run(rows), controller.ports.recorder.run()))]
         await settle(controller.informer)
         await _until(lambda: _has_started(observed, len(instances)))
+        print(f"  {scenario}: the controller has started", file=sys.stderr)
         ref = kinds.CONFIG_MAPS.ref(settings.CONFIG_MAP_NAME, settings.NAMESPACE)
         await api.patch(ref, {"data": {"aws.interruptionQueueName": queue}})
         if scenario == "flood":

@@ -1,6 +1,7 @@
 """A pass is not held up by searches for garbage, and no garbage stays for good."""
 
 import gc
+import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -55,7 +56,7 @@ def test_what_was_set_aside_is_searched_when_there_is_twice_as_much() -> None:
     assert later() is not None  # it is aside
 
     with rests.during_pass():
-        more = [Ring() for _ in range(GROWTH * gc.get_freeze_count())]
+        more = [Ring() for _ in range(GROWTH * sys.getallocatedblocks())]
 
     assert later() is None
     assert all(one.itself is one for one in more)
@@ -99,7 +100,7 @@ def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
         garbage = weakref.ref(ring)
         del ring
         with rests.during_pass():
-            kept = [[] for _ in range(GROWTH * gc.get_freeze_count())]
+            kept = [[] for _ in range(GROWTH * sys.getallocatedblocks())]
 
         assert kept
         assert garbage() is None

@@ -56,6 +56,9 @@ CREATED_MAX = 3_000
 """So many machines are created in one step; the others in the next, a moment later."""
 URGENT = -math.inf
 """The start of a batch that a spot warning has ended."""
+LARGE_CLUSTER_PODS = 20_000
+DIAGNOSIS_INTERVAL_S = 60.0
+"""In a large cluster, diagnosing unschedulable pods takes seconds. It runs at most this often."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -77,6 +80,8 @@ class Memory(msgspec.Struct, frozen=True):
     kept_out_at: dict[str, float] = {}
     displaced: dict[str, Key] = {}
     """By uid, the pods that a spot warning displaces. A new one ends the batch."""
+    diagnose_at: float = -math.inf
+    """When unschedulable pods may next be diagnosed."""
     scenery: Scenery = msgspec.field(default_factory=Scenery)
     solver: Solver = msgspec.field(default_factory=Solver)
 
@@ -161,16 +166,20 @@ def _plan(
     wanting = deferral.without_deferred(view, wanting, batch.kept_out_at, moment)
     scene, plan = planned(view, wanting, types, batch, moment)
     plan = _without_premature(view, plan, wanting, moment)
-    is_urgent = batch.began_at == URGENT
-    if is_urgent:
-        # Explaining unschedulable pods takes longer than planning. The next pass does it.
+    # Diagnosing unschedulable pods takes longer than planning, and would delay a spot replacement.
+    skips_diagnosis = batch.began_at == URGENT or moment.mono < batch.diagnose_at
+    if skips_diagnosis:
         plan = msgspec.structs.replace(plan, refused={})
+    elif plan.refused and len(view.all(PODS)) >= LARGE_CLUSTER_PODS:
+        batch = msgspec.structs.replace(batch, diagnose_at=moment.after(DIAGNOSIS_INTERVAL_S))
     order = Order(view, scene, plan, wanting)
     result = order.result()
     said, told = report.events(view, wanting, result, batch.told, moment)
     deferred = {pod.uid for pod in pending} - {pod.uid for pod in wanting.pending}
     told = msgspec.structs.replace(told, failed=_only(batch.told.failed, deferred) | told.failed)
-    kept_out_at = _only(batch.kept_out_at, {pod.uid for pod in pending} if is_urgent else deferred)
+    kept_out_at = _only(
+        batch.kept_out_at, {pod.uid for pod in pending} if skips_diagnosis else deferred
+    )
     for pod in wanting.pending:
         if deferral.is_kept_out(plan.refused.get(pod.key) or ()):
             kept_out_at[pod.uid] = moment.mono

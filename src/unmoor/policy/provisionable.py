@@ -20,7 +20,7 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.kinds import NODES, ref_of
+from unmoor.model.kinds import MACHINES, NODES, ref_of
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -91,7 +91,7 @@ def leaving(view: View, moment: Moment) -> tuple[Pod, ...]:
     node itself.
     """
     patience = pods.patience_of(view)
-    going = sorted(node.name for node in view.all(NODES).values() if _is_going(view, node))
+    going = sorted(node.name for node in _deleted_nodes(view) if ownership.is_ours(view, node))
     found = [
         pod
         for name in going
@@ -106,19 +106,19 @@ def lingering(view: View) -> frozenset[str]:
     them, or nobody does, and for the scheduler their pods are there all the while.
     """
     return frozenset(
-        node.name
-        for node in view.all(NODES).values()
-        if _is_deleted(view, node) and not ownership.is_ours(view, node)
+        node.name for node in _deleted_nodes(view) if not ownership.is_ours(view, node)
     )
 
 
-def _is_going(view: View, node: Node) -> bool:
-    return _is_deleted(view, node) and ownership.is_ours(view, node)
-
-
-def _is_deleted(view: View, node: Node) -> bool:
-    machines = view.machines_of(node.provider_id)
-    return node.is_deleting or any(machine.is_deleting for machine in machines)
+def _deleted_nodes(view: View) -> list[Node]:
+    """Return the nodes that are being deleted, or whose Machine is."""
+    deleted = {
+        machine.provider_id for machine in view.all(MACHINES).values() if machine.is_deleting
+    }
+    deleted.discard("")
+    return [
+        node for node in view.all(NODES).values() if node.is_deleting or node.provider_id in deleted
+    ]
 
 
 def _opts_out(pod: Pod) -> bool:

@@ -15,6 +15,7 @@ Must not: know what a pass does.
 from __future__ import annotations
 
 import gc
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -58,10 +59,11 @@ class GarbageRests:
 
     def _set_aside(self) -> None:
         gc.freeze()
-        if self._aside_max is not None and gc.get_freeze_count() <= self._aside_max:
+        # gc.get_freeze_count() would walk every frozen object, and stop all threads meanwhile.
+        if self._aside_max is not None and sys.getallocatedblocks() <= self._aside_max:
             return
         if self._aside_max is not None:
             gc.unfreeze()
             gc.collect()
             gc.freeze()
-        self._aside_max = max(self._least, GROWTH * gc.get_freeze_count())
+        self._aside_max = max(self._least, GROWTH * sys.getallocatedblocks())
