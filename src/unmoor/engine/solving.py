@@ -28,8 +28,9 @@ class Solver:
     """
 
     def __init__(self, tenants: Tenants | None = None) -> None:
-        """``tenants``: where to remember pods between questions; None: nowhere."""
-        self._tenants = tenants
+        """``tenants``: a cache of pod usage to share; by default the solver keeps its own."""
+        self._tenants = tenants or Tenants()
+        self._owns_cache = tenants is None
         self._market: Market | None = None
         self._last: _Answered | None = None
 
@@ -51,6 +52,9 @@ class Solver:
             plan = answers.once_more(last.plan)
         else:
             self._market = self._market or shapes.Market()
+            pod_count = len(asked) + sum(len(place.pods) for place in scene.places)
+            if self._owns_cache and self._tenants.count > 2 * pod_count:
+                self._tenants = Tenants()  # Most cached pods no longer exist.
             plan = greedy.solve(
                 scene, asked, is_improved=True, market=self._market, tenants=self._tenants
             )

@@ -271,7 +271,7 @@ def _waiting(
             "again_in_s": round(max(until - moment.mono, 0)),
         },
         event=reason,
-        is_warning=is_theirs,
+        is_warning=is_theirs or (problem.keeps_token and problem.kind is ProblemKind.FAILED),
     )
     patch = conditions.update(
         machine, conditions.false(MACHINE_LAUNCHED, reason, message), moment=moment
