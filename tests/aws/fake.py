@@ -154,6 +154,8 @@ class FakeAws:
         except exceptions.ClientError as error:
             details = error.response["Error"]
             raise ServiceError(details["Code"], details.get("Message", "")) from None
+        except exceptions.EndpointConnectionError:
+            raise DropConnection from None  # moto has stopped during the call.
 
     def add_image(self, name, architecture="x86_64", *, created=None, owner="amazon", tags=None):
         """Add an image and return its id; moto's RegisterImage would lose the architecture."""

@@ -368,7 +368,7 @@ BENCHMARKS = (
         "scenery",
         "What the engine looks at",
         "Nodes, machines and provisioners become places and templates, with what DaemonSets and "
-        "limits leave; 5,000 nodes, 100,000 pods and all types of the catalogue. Medians of the "
+        "limits leave; 5,000 nodes, 100,000 pods and the 355 simulated types. Medians of the "
         "processor time of five looks.",
         scenery,
         read_scenery,

@@ -131,7 +131,13 @@ _PEER_MOVES = (
     "fewer for a dollar too, has saved far less. A node here costs less than there, too (0.39 and "
     "0.37 USD/h against 0.46 and 0.45)"
 )
+_SHARED_INTERPRETER = (
+    "planning the replacement takes a pass over the cluster, which shares the interpreter with the "
+    "consolidation pass, and a warning waits for a provisioning pass that is already running"
+)
 WHY = {
+    ("interruption", "warning to launch, the first since the start"): _SHARED_INTERPRETER,
+    ("interruption", "warning to launch, slowest"): _SHARED_INTERPRETER,
     ("watch", "events a second"): _SLOWER,
     ("watch", "longest pause of the event loop"): _SLOWER,
     ("watch", "start: longest pause"): (
