@@ -11,7 +11,6 @@ from unmoor.model.ec2_capacity import (
     AMI_FAMILIES,
     GIB,
     MIB,
-    AddressablePods,
     DataSheet,
     Interfaces,
     amounts,
@@ -21,7 +20,6 @@ from unmoor.model.kubelet import KubeletConfiguration
 PLAIN = DataSheet(arch="amd64", vcpus=4, memory_mib=16384, network=Interfaces(4, 15))
 ARM = msgspec.structs.replace(PLAIN, arch="arm64")
 GPUS = msgspec.structs.replace(PLAIN, devices={"nvidia.com/gpu": 4})
-LISTED = msgspec.structs.replace(PLAIN, network=AddressablePods(58))
 DEFAULTS = KubeletConfiguration()
 NO_OVERHEAD = AWSSettings(vm_memory_overhead_percent=0.0)
 DENSITY_OFF = AWSSettings(enable_eni_limited_pod_density=False)
@@ -71,8 +69,6 @@ def test_memory(sheet: DataSheet, settings: AWSSettings, mib: int) -> None:
         pytest.param(PLAIN, DEFAULTS, reserved(4), "AL2", 0, id="all are"),
         pytest.param(PLAIN, DEFAULTS, reserved(9), "AL2", 0, id="more than there are"),
         pytest.param(PLAIN, DEFAULTS, reserved(-1), "AL2", 58, id="less than none"),
-        pytest.param(LISTED, DEFAULTS, AWSSettings(), "AL2", 58, id="only the sum is known"),
-        pytest.param(LISTED, DEFAULTS, reserved(1), "AL2", 58, id="and nothing to take from it"),
         pytest.param(PLAIN, DEFAULTS, DENSITY_OFF, "AL2", 110, id="density off"),
         pytest.param(PLAIN, DEFAULTS, AWSSettings(), "Windows2022", 110, id="Windows has none"),
         pytest.param(PLAIN, DEFAULTS, AWSSettings(), "Bottlerocket", 58, id="Bottlerocket has"),

@@ -59,27 +59,13 @@ class Interfaces(msgspec.Struct, frozen=True):
         return left * (self.addresses_each - 1) + PODS_ON_HOST_NETWORK if left else 0
 
 
-class AddressablePods(msgspec.Struct, frozen=True):
-    """The same where only the sum is known: reserved interfaces cannot be counted off, and are not.
-
-    The vendor's own list of pods for each type is such a sum.
-    """
-
-    most: int
-
-    def pods(self, reserved: int) -> int:
-        """So many pods find an address."""
-        del reserved
-        return self.most
-
-
 class DataSheet(msgspec.Struct, frozen=True, kw_only=True):
     """What is known of a type before anybody starts one."""
 
     arch: str
     vcpus: int
     memory_mib: int
-    network: Interfaces | AddressablePods
+    network: Interfaces
     disk_bytes: int = DISK_BYTES
     devices: dict[str, int] = {}
     """GPUs and accelerators, by the name of their resource."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from unmoor.model import ec2_capacity, names, quantity, resources
 from unmoor.model.aws_settings import AWSSettings
-from unmoor.model.ec2_capacity import GIB, CapacityModel, DataSheet, Interfaces
+from unmoor.model.ec2_capacity import GIB, CapacityModel, DataSheet
 from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.node_class import RAID0, WINDOWS_BUILDS, NodeClass
@@ -206,7 +206,7 @@ class _Resolver:
         added = {}
         if self._shape.settings.enable_pod_eni and sheet.branch_interfaces:
             added[names.POD_ENI] = sheet.branch_interfaces
-        if self._shape.is_windows and isinstance(sheet.network, Interfaces):
+        if self._shape.is_windows:
             added[names.PRIVATE_IPV4_ADDRESS] = sheet.network.addresses_each - 1
         return added
 
