@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.survey.dumps import claimed, going, pool
+from tests.app.survey.dumps import claimed, going, obj, pool
 from tests.app.test_rbac import DEPLOY
 from tests.controlplane import ControlPlane
 from unmoor.app.cli.source import Source, read_survey
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 
 def install_v1beta1(plane: ControlPlane) -> None:
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    for kind in (v1.NODE_POOLS, v1.NODE_CLAIMS):
+    for kind in (v1.NODE_POOLS, v1.NODE_CLAIMS, v1.NODE_CLASSES):
         spec = {
             "group": kind.group,
             "scope": "Cluster",
@@ -38,7 +38,9 @@ def test_every_way_of_reading_agrees(tmp_path: Path) -> None:
         install_v1beta1(plane)
         node, claim = claimed("a")
         beta = {"apiVersion": "karpenter.sh/v1beta1"}
-        plane.create(node, claim | beta, pool() | beta)
+        node_class = obj("EC2NodeClass", "class", spec={"amiFamily": "AL2023"})
+        node_class["apiVersion"] = "karpenter.k8s.aws/v1beta1"
+        plane.create(node, claim | beta, pool() | beta, node_class)
         config = json.loads(
             plane.kubectl("config", "view", "--flatten", "--minify", "-ojson").stdout
         )
@@ -49,7 +51,7 @@ def test_every_way_of_reading_agrees(tmp_path: Path) -> None:
         assert (live.unread, live.left_out, going(live)) == ((), (), "consolidation/delete a")
 
         for form in ("-ojson", "-oyaml"):
-            pools = plane.kubectl("get", "nodepools,nodeclaims", form).stdout
+            pools = plane.kubectl("get", "nodepools,nodeclaims,ec2nodeclasses", form).stdout
             for command in (("get", "nodes,pods,pdb"), ("cluster-info", "dump")):
                 (tmp_path / "dump").write_text(plane.kubectl(*command, "-A", form).stdout + pools)
                 saved = from_files([tmp_path / "dump"])
