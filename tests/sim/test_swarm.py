@@ -27,6 +27,8 @@ from unmoor.sim.mischief import HAPPENS
 from unmoor.sim.swarm import SeedResult
 
 SEEDS = range(1, 21)
+METHOD_SEEDS = range(1, 49)
+"""Searched until the method acts; few worlds have a command by drift."""
 SEED_COMPARED = 11
 TRACE = """
 from tests.sim import sabotage
@@ -129,7 +131,7 @@ def test_every_method_is_drawn_and_acts(method: str) -> None:
     asks = methods.METHODS[method].asks
     drawn = [
         seed
-        for seed in SEEDS
+        for seed in METHOD_SEEDS
         if any(asks(body) for _, body in draw(seed, sorted(sabotage.TYPES_BY_NAME)).provisioners)
     ]
 
